@@ -323,13 +323,7 @@ static void send_address_to_leader(Node *n)
 	nd_buf_u8(&buf, WISH_FORMAT);
 	nd_buf_u8(&buf, WISH_ADDRESS);
 	put_word(&buf, &own);
-	if (!buf.failed && g->leader != 0)
-	{
-		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
-
-		node__put_item(n, g->leader, node__item_proposal, &item);
-	}
-	nd_buf_free(&buf);
+	node__send_wish(n, &buf, false);
 }
 
 bool node__take_move(Node *n, NdNodeId from, const WireProposal *p)

@@ -139,13 +139,7 @@ static void send_attributes(Node *n, const WireMember *m)
 	nd_buf_bytes(&buf, m->zone, ND_ZONE_MAX);
 	if (m->keep_all_data)
 		nd_buf_u8(&buf, 1);
-	if (!buf.failed)
-	{
-		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
-
-		node__put_item(n, n->groups[0]->leader, node__item_proposal, &item);
-	}
-	nd_buf_free(&buf);
+	node__send_wish(n, &buf, false);
 }
 
 void node__attribute_ticks(Node *n)

@@ -341,6 +341,17 @@ bool node__take_change(Node *n, const WireProposal *p)
 	return true;
 }
 
+void node__send_wish(Node *n, NdBuf *wish, bool to_all)
+{
+	WireProposal item = {.group = ND_GROUP_META, .entry = wish->data, .len = wish->len};
+
+	if (!wish->failed && to_all)
+		node__broadcast(n, node__item_proposal, &item);
+	else if (!wish->failed)
+		node__put_item(n, n->groups[0]->leader, node__item_proposal, &item);
+	nd_buf_free(wish);
+}
+
 /* Requests about leaders go to every node. */
 static bool concerns_leaders(const NodeChange *c)
 {
@@ -359,16 +370,7 @@ static void send_change_request(Node *n, const NodeChange *c)
 	nd_buf_u32(&buf, c->number);
 	nd_buf_bytes(&buf, c->name, sizeof(c->name));
 	nd_buf_bytes(&buf, c->token_hash, sizeof(c->token_hash));
-	if (!buf.failed)
-	{
-		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
-
-		if (concerns_leaders(c))
-			node__broadcast(n, node__item_proposal, &item);
-		else
-			node__put_item(n, n->groups[0]->leader, node__item_proposal, &item);
-	}
-	nd_buf_free(&buf);
+	node__send_wish(n, &buf, concerns_leaders(c));
 }
 
 NdStatus node_change(Node *n, NodeChange *c)

@@ -589,6 +589,7 @@ bool		node__learns(const RaftMember *m);	/* of group 0 */
 
 /* change.c */
 void		node__change_ticks(Node *n);
+void		node__send_wish(Node *n, NdBuf *wish, bool to_all);	/* to the leader of group 0, or to all; frees it */
 bool		node__take_change(Node *n, const WireProposal *p);	/* false: it is none */
 bool		node__is_drained(const Node *n, const RaftMember *m);
 

@@ -36,13 +36,7 @@ static void send_removal_request(Node *n, NdNodeId member)
 	nd_buf_u8(&buf, WISH_FORMAT);
 	nd_buf_u8(&buf, WISH_REMOVAL);
 	nd_buf_u32(&buf, member);
-	if (!buf.failed)
-	{
-		WireProposal item = {.group = ND_GROUP_META, .entry = buf.data, .len = buf.len};
-
-		node__put_item(n, n->groups[0]->leader, node__item_proposal, &item);
-	}
-	nd_buf_free(&buf);
+	node__send_wish(n, &buf, false);
 }
 
 void node__take_removal(Node *n, const uint8_t *wish, size_t len)

@@ -14,7 +14,7 @@
 #include "apply/parallel.h"
 #include "state/applier/aside_list.h"
 #include "state/replica/automatic_moves.h"
-#include "activity/mailbox.h"
+#include "state/member/mailbox.h"
 #include "state/worker/workers.h"
 #include "bulk.h"
 #include "state/commit/preparation.h"

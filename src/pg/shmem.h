@@ -40,7 +40,8 @@
 
 #include "core/certifier/certifier.h"
 #include "node/host_port.h"
-#include "node/member_health.h"
+#include "node/change.h"
+#include "node/recovery/recovery.h"
 #include "node/node.h"
 #include "port/atomics.h"
 #include "storage/condition_variable.h"
@@ -196,7 +197,9 @@ typedef enum CommandKind
 	COMMAND_JOIN,
 	COMMAND_REMOVE,
 	COMMAND_GROW,
-	COMMAND_ADOPT				/* INIT, with the tables of another cluster */
+	COMMAND_ADOPT,				/* INIT, with the tables of another cluster */
+	COMMAND_CHANGE,				/* a planned change (raft_worker/changes.c) */
+	COMMAND_RECOVER				/* raft_worker/recovery_host.c */
 } CommandKind;
 
 typedef struct NodedbCommand
@@ -206,14 +209,15 @@ typedef struct NodedbCommand
 	int			pgprocno;
 	uint32		data_groups;	/* INIT, ADOPT, GROW: how many there shall be */
 	uint64		shown[ENTRY_GROUPS_MAX + 1];	/* ADOPT: by group, the last entry of the old log that the tables show */
-	int			timeout_ms;		/* GROW, and of a planned change */
-	uint32		change;			/* beside COMMAND_NONE: a planned change, NodeChangeKind (raft_worker/changes.c); 0: none */
-	uint32		number;			/* ... and its number */
+	int			timeout_ms;		/* GROW, CHANGE, RECOVER */
+	int64		deadline;		/* the same as a TimestampTz */
+	NodeChange	change;			/* CHANGE; with the next: the raft worker keeps its progress in it */
+	NodeRecovery recovery;		/* RECOVER, and its result */
 	NdGroupId	group;
 	NdNodeId	node;
 	char		name[ND_NAME_MAX];
 	char		seeds[HOST_PORT_LIST_MAX * ND_ADDRESS_MAX];	/* JOIN */
-	char		token[256];
+	char		token[256];		/* JOIN; CHANGE: the secret of a new one */
 	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (node_properties.h) */
 	bool		witness;		/* JOIN */
 	/* answer */

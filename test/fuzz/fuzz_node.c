@@ -11,6 +11,7 @@
 #include "../sim/memvfs.h"
 
 #include "fuzz.h"
+#include "node_calls.h"
 #include "node_snapshots.h"
 
 #define PEERS 2					/* nodes 2 and 3 */
@@ -36,6 +37,7 @@ typedef struct World
 	bool		copies;
 	uint64_t	ahead[GROUPS];	/* applied at the start of this life */
 	SnapshotPeer host;
+	FuzzCalls	calls;
 } World;
 
 static World *world;			/* of the transport's functions */
@@ -229,10 +231,12 @@ static void start(World *w)
 	memset(w->delivered, 0, sizeof(w->delivered));
 	memcpy(w->ahead, w->applied, sizeof(w->ahead));
 	w->host = (SnapshotPeer) {0};
+	calls_start(&w->calls, w->node, w->incarnation);
 }
 
 static void stop(World *w)
 {
+	node_calls_destroy(w->calls.calls);
 	node_destroy(w->node);
 	store_close(w->store);
 	w->node = NULL;
@@ -254,6 +258,7 @@ static void look(World *w)
 
 static void work(World *w)
 {
+	(void) node_calls_work(w->calls.calls);
 	for (int i = 0; i < READ_INDEX_ROUNDS_MAX && node_work(w->node); i++)
 		;
 	look(w);
@@ -618,10 +623,13 @@ static void disk(World *w)
 
 static void event(World *w)
 {
-	uint32_t	what = pick(w, 64);
+	uint32_t	choice = nd_read_u8(w->c);
+	uint32_t	what = choice % 64;
 	NdNodeId	peer = 2 + pick(w, PEERS);
 
-	if (what < 24)
+	if (choice >= 192 && what < 16)
+		calls_event(&w->calls, w->c, peer);
+	else if (what < 24)
 		frame(w, peer);
 	else if (what < 28)
 		any_frame(w, peer);

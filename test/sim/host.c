@@ -623,6 +623,7 @@ void host_start(Host *h)
 			h->groups[g].applied = h->groups[g].applied_at_start = h->groups[g].durable = host_status(h, g).applied_start;
 	node_want_leases(h->node, s->o.leases);
 	row_locks_host_started(h);
+	calls_host_started(h);
 	net_init_transport(h);
 	node_set_transport(h->node, &h->transport.base);
 	for (NdNodeId id = 1; id < s->next_id; id++)
@@ -648,6 +649,7 @@ void host_crash(Host *h, bool silent)
 	net_host_stopped(h, silent);
 	clients_node_gone(s, h->id);
 	row_locks_host_stopped(h);
+	calls_host_stopped(h);
 	node_destroy(h->node);
 	store_close(h->store);
 	h->node = NULL;
@@ -742,6 +744,7 @@ static void work(Host *h)
 	/* at some moments; else ticks do it */
 	if (h->sim->now % 4 == 0)
 		node_feed_spares(h->node);
+	calls_work(h);
 	more = node_work(h->node);
 	if (!node_lingers(h->node))
 		h->linger_end = 0;

@@ -27,6 +27,7 @@
 
 #define SIM_WITNESS_SEED_FIRST UINT64_C(500000)	/* lower seeds run without a witness */
 #define SIM_LOCK_SEED_FIRST UINT64_C(1000000)	/* lower seeds run without row and table locks */
+#define SIM_CALL_SEED_FIRST UINT64_C(4000000)	/* lower seeds run without calls */
 
 #define SIM_MS 1000ull			/* virtual time is in microseconds */
 #define SIM_S 1000000ull
@@ -612,6 +613,7 @@ struct Sim
 	uint64_t	locked_writes;
 	uint64_t	locked_refused;	/* they had lost the lock */
 	LockModel  *lock_model;		/* NULL without row locks */
+	struct SimCalls *calls;		/* NULL without calls */
 	NdRandom	fault_rng;
 	uint64_t	now;
 	uint64_t	seq;
@@ -849,6 +851,12 @@ void		row_locks_host_started(Host *h);
 void		row_locks_host_stopped(Host *h);
 void		row_locks_judge(Sim *s, const NodeDelivery *d);	/* the first delivery of an entry anywhere */
 bool		row_locks_failed(Host *h, TxnId txn);	/* true: the proposal was the model's */
+
+/* ---- calls.c ---- */
+void		calls_host_started(Host *h);
+void		calls_host_stopped(Host *h);
+void		calls_work(Host *h);	/* before node_work() */
+bool		calls_settled(const Sim *s, char *why, size_t why_len);
 
 /* ---- faults.c ---- */
 void		faults_init(Sim *s);

@@ -303,7 +303,7 @@ static void phase_event(Sim *s)
 	else if (s->phase == PHASE_HEAL)
 	{
 		check_logs(s);
-		if (check_converged(s, why, sizeof why))
+		if (check_converged(s, why, sizeof why) && calls_settled(s, why, sizeof why))
 			phase_enter(s, past_begin(s) ? PHASE_PAST : PHASE_DONE);
 		else if (s->now >= s->phase_end)
 			sim_fail(s, "liveness", "not settled %.0f s after healing: %s", (double) HEAL_US / SIM_S, why);
@@ -456,6 +456,7 @@ static void dispose(Sim *s)
 	for (uint32_t i = 0; i < s->n_heap; i++)
 		free(s->heap[i].data);
 	free(s->heap);
+	free(s->calls);
 	for (uint32_t g = 0; g < SIM_GROUPS_MAX; g++)
 	{
 		Ledger	   *l = &s->ledgers[g];

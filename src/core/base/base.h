@@ -89,6 +89,7 @@ void		nd_buf_u16(NdBuf *buf, uint16_t v);
 void		nd_buf_u32(NdBuf *buf, uint32_t v);
 void		nd_buf_u64(NdBuf *buf, uint64_t v);
 void		nd_buf_varint(NdBuf *buf, uint64_t v);	/* LEB128, 1 to 10 bytes */
+void		nd_buf_text(NdBuf *buf, const char *text);	/* its length as a varint, and its bytes */
 
 /* ---- bounded reader ---- */
 
@@ -107,6 +108,7 @@ uint32_t	nd_read_u32(NdReader *r);
 uint64_t	nd_read_u64(NdReader *r);
 uint64_t	nd_read_varint(NdReader *r);
 const uint8_t *nd_read_bytes(NdReader *r, size_t len);	/* pointer into the input; NULL on failure */
+bool		nd_read_text(NdReader *r, char *out, size_t size);	/* fails if it does not fit or has a zero byte */
 
 /* ---- seeded generator (xoshiro256**) ---- */
 

@@ -229,3 +229,24 @@ NdStatus nd_seal_open(NdReader *r, const void *data, size_t len, uint32_t magic,
 	/* behind the checksum, which is at the end in every version: damage must not pass for a newer version */
 	return nd_read_u16(r) == version ? ND_OK : ND_VERSION;
 }
+
+void nd_buf_text(NdBuf *buf, const char *text)
+{
+	nd_buf_varint(buf, strlen(text));
+	nd_buf_bytes(buf, text, strlen(text));
+}
+
+bool nd_read_text(NdReader *r, char *out, size_t size)
+{
+	uint64_t	len = nd_read_varint(r);
+	const uint8_t *text = len < size ? nd_read_bytes(r, (size_t) len) : NULL;
+
+	if (text == NULL || memchr(text, 0, (size_t) len) != NULL)
+	{
+		*r = (NdReader) {r->end, r->end, true};
+		return false;
+	}
+	memcpy(out, text, (size_t) len);
+	out[len] = '\0';
+	return true;
+}

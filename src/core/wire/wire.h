@@ -257,7 +257,7 @@ typedef struct WireLocks
 typedef enum WireService
 {
 	WIRE_SERVICE_BACKENDS = 0,	/* wire_backends.h */
-	WIRE_SERVICE_SEQUENCES = 1,
+	WIRE_SERVICE_CALLS = 1,		/* src/node/calls.c */
 	WIRE_SERVICE_BULK = 2,
 	WIRE_SERVICE_BRANCHES = 3,
 	WIRE_SERVICE_ROUTES = 4,

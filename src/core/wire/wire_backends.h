@@ -1,6 +1,7 @@
 /*
  * wire_backends.h: the messages with which a node lists and signals another node's sessions
- * (src/pg/activity). They travel as messages of WIRE_SERVICE_BACKENDS.
+ * (src/pg/activity). They are the bodies of CALL_SESSIONS (src/node/calls.h). While a member runs
+ * release 0.6, they travel alone as messages of WIRE_SERVICE_BACKENDS.
  *
  * Invariants:
  * 1. A message is accepted only as a whole. Its strings are terminated, and point into the message.
@@ -52,7 +53,7 @@ typedef struct WireBackend
 typedef struct WireBackendsMessage
 {
 	WireBackendsKind kind;
-	uint64_t id; /* chosen by the requester, and repeated in the reply */
+	uint64_t id; /* 0 in a call; else chosen by the requester, and repeated in the reply */
 
 	/* A request selects the sessions that match all of these. 0 or NULL matches any session. */
 	int32_t pid;

@@ -12,27 +12,6 @@ bool wire_copy_is_one(const uint8_t *data, size_t len)
 	return len > sizeof(magic) && memcmp(data, magic, sizeof(magic)) == 0;
 }
 
-static void put_text(NdBuf *out, const char *text)
-{
-	size_t len = strlen(text);
-
-	nd_buf_varint(out, len);
-	nd_buf_bytes(out, text, len);
-}
-
-/* Returns false if the text is too long or contains a zero byte. */
-static bool get_text(NdReader *r, char *out, size_t cap)
-{
-	uint64_t len = nd_read_varint(r);
-	const uint8_t *text = len < cap ? nd_read_bytes(r, (size_t) len) : NULL;
-
-	if (text == NULL || memchr(text, 0, (size_t) len) != NULL)
-		return false;
-	memcpy(out, text, (size_t) len);
-	out[len] = '\0';
-	return true;
-}
-
 void wire_copy_put(NdBuf *out, const WireCopyMessage *m)
 {
 	nd_buf_bytes(out, magic, sizeof(magic));
@@ -42,7 +21,7 @@ void wire_copy_put(NdBuf *out, const WireCopyMessage *m)
 	nd_buf_varint(out, m->node);
 	nd_buf_varint(out, m->total);
 	nd_buf_u8(out, (uint8_t) m->verdict);
-	put_text(out, m->text);
+	nd_buf_text(out, m->text);
 }
 
 NdStatus wire_copy_get(const uint8_t *data, size_t len, WireCopyMessage *m, NdReader *pieces)
@@ -63,7 +42,7 @@ NdStatus wire_copy_get(const uint8_t *data, size_t len, WireCopyMessage *m, NdRe
 	node = nd_read_varint(pieces);
 	m->total = nd_read_varint(pieces);
 	verdict = nd_read_u8(pieces);
-	if (!get_text(pieces, m->text, sizeof(m->text)) || pieces->failed || key == NULL ||
+	if (!nd_read_text(pieces, m->text, sizeof(m->text)) || pieces->failed || key == NULL ||
 		kind < WIRE_COPY_ASK || kind > WIRE_COPY_TURN || verdict > WIRE_COPY_OVER ||
 		node > UINT32_MAX)
 		return ND_INVALID;
@@ -77,7 +56,7 @@ NdStatus wire_copy_get(const uint8_t *data, size_t len, WireCopyMessage *m, NdRe
 void wire_copy_put_piece(NdBuf *out, const WireCopyPiece *p)
 {
 	nd_buf_u8(out, (uint8_t) p->kind);
-	put_text(out, p->path);
+	nd_buf_text(out, p->path);
 	nd_buf_varint(out, p->offset);
 	nd_buf_varint(out, p->len);
 	if (p->kind == WIRE_COPY_DATA)
@@ -107,7 +86,7 @@ NdStatus wire_copy_get_piece(NdReader *pieces, WireCopyPiece *p)
 	if (nd_reader_left(pieces) == 0)
 		return ND_NOTFOUND;
 	kind = nd_read_u8(pieces);
-	if (!get_text(pieces, p->path, sizeof(p->path)) || !stays_below(p->path) ||
+	if (!nd_read_text(pieces, p->path, sizeof(p->path)) || !stays_below(p->path) ||
 		kind < WIRE_COPY_DIRECTORY || kind > WIRE_COPY_HOLE)
 		return ND_INVALID;
 	p->kind = (WireCopyPieceKind) kind;

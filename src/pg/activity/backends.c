@@ -6,17 +6,37 @@
  *    node trusts the request, as it trusts log entries.
  * 2. A signal names the session's start time, so it reaches only the session that was checked, even
  *    if the process ID has been reused.
- * 3. A request is sent at most once. After a lost message the caller is told that the node did not
- *    answer.
  */
 #include "backends.h"
 
 #include "local.h"
-#include "mailbox.h"
+
+#include "state/member/mailbox.h"
 
 #include "catalog/pg_authid_d.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
+
+/* Returns NULL and decodes a copy of the reply into *reply, or returns the reason for a failure. */
+static const char *call_node(NdNodeId node, const WireBackendsMessage *request,
+							 WireBackendsMessage *reply)
+{
+	NodeCall call = {.command = CALL_SESSIONS,
+					 .node = node,
+					 .timeout_ms = nodedb_commit_timeout,
+					 .needs_connection = true};
+	const char *failure;
+	NdReader body;
+	Size len;
+
+	wire_backends_put(mailbox_begin(), request);
+	if ((failure = mailbox_call(call, true, &body)) != NULL)
+		return failure;
+	len = nd_reader_left(&body);
+	if (wire_backends_decode(memcpy(palloc(len), body.p, len), len, reply) != ND_OK)
+		return "The node sent an invalid reply.";
+	return NULL;
+}
 
 /* Append all pages of a node's reply to *backends. Returns NULL, or the reason for a failure. */
 static const char *execute_on_node(NdNodeId node, WireBackendsMessage request, List **backends)
@@ -32,7 +52,7 @@ static const char *execute_on_node(NdNodeId node, WireBackendsMessage request, L
 	}
 	while (reply.kind == WIRE_BACKENDS_PAGE)
 	{
-		const char *failure = mailbox_call(node, request, &reply);
+		const char *failure = call_node(node, &request, &reply);
 
 		if (failure != NULL)
 			return failure;

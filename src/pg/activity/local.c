@@ -144,3 +144,33 @@ List *backends_execute_locally(const WireBackendsMessage *request)
 	list_sort(backends, compare_pids);
 	return backends;
 }
+
+CallStatus backends_serve(CallRequest *call, NdBuf *reply)
+{
+	WireBackendsMessage header = {.kind = WIRE_BACKENDS_LAST_PAGE};
+	WireBackendsMessage request;
+	List *backends;
+	ListCell *cell;
+
+	if (wire_backends_decode(call->body.p, nd_reader_left(&call->body), &request) != ND_OK ||
+		!wire_backends_is_request(request.kind))
+		return CALL_UNSUPPORTED;
+	backends = backends_execute_locally(&request);
+	wire_backends_put(reply, &header);
+	foreach (cell, backends)
+	{
+		size_t len = reply->len;
+
+		if (((WireBackend *) lfirst(cell))->pid != MyProcPid)
+			wire_backends_put_backend(reply, lfirst(cell));
+		if (reply->len > WIRE_BACKENDS_REPLY_BYTES_MAX)
+		{
+			header.kind = WIRE_BACKENDS_PAGE;
+			reply->len = 0;
+			wire_backends_put(reply, &header);
+			reply->len = len;
+			break;
+		}
+	}
+	return CALL_OK;
+}

@@ -6,6 +6,8 @@
 
 #include "backends.h"
 
+#include "node/calls.h"
+
 /*
  * Return this node's sessions that match a request, as WireBackend in ascending order of process
  * ID. If the request is a signal, send it, and return the session that got it. This needs a
@@ -13,5 +15,7 @@
  * pg_stat_activity.
  */
 extern List *backends_execute_locally(const WireBackendsMessage *request);
+/* The handler of CALL_SESSIONS. The reply has as many of the sessions as fit. */
+extern CallStatus backends_serve(CallRequest *call, NdBuf *reply);
 
 #endif

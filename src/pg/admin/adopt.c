@@ -180,7 +180,7 @@ Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 	char *token;
 
 	command_fill_name(c, fcinfo, 0);
-	token = command_wait(c, COMMAND_ADOPT);
+	token = command_wait(c, COMMAND_ADOPT)->text;
 	if (is_part)
 		restored_part_await_groups();
 	PG_RETURN_TEXT_P(cstring_to_text(token));

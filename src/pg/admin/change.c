@@ -10,7 +10,6 @@
 
 #include "admin/replica_moves.h"
 #include "state/member/health.h"
-#include "node/change.h"
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
 #include "shmem.h"
@@ -55,30 +54,28 @@ void command_require_running(void)
 								"problem on this node.")));
 }
 
-/* `text` is a name, or for NODE_CHANGE_KEY a fingerprint, which is too long for that field. */
-static NodedbCommand *begin_change(NodeChangeKind kind, NdNodeId node, uint32 number,
-								   const char *text)
+NodedbCommand *command_begin_change(NodeChangeKind kind, NdNodeId node, uint32 number)
 {
 	bool leads = kind == NODE_CHANGE_LEADER || kind == NODE_CHANGE_BALANCE;
 	NodedbCommand *c;
 
 	command_require_running();
 	c = command_begin();
-	c->node = node;
-	c->number = number;
+	c->change = (NodeChange){.kind = kind, .node = node, .number = number};
 	c->timeout_ms = leads ? 4 * nodedb_election_timeout : nodedb_commit_timeout;
-	if (kind == NODE_CHANGE_KEY)
-		strlcpy(c->token, text, sizeof(c->token));
-	else
-		strlcpy(c->name, text, sizeof(c->name));
-	pg_write_barrier();
-	c->change = kind;
 	return c;
 }
 
-static char *request_change(NodeChangeKind kind, NdNodeId node, uint32 number, const char *name)
+/* `text` is a name, or for NODE_CHANGE_KEY a fingerprint. */
+static void request_change(NodeChangeKind kind, NdNodeId node, uint32 number, const char *text)
 {
-	return command_wait(begin_change(kind, node, number, name), COMMAND_NONE);
+	NodedbCommand *c = command_begin_change(kind, node, number);
+
+	if (kind == NODE_CHANGE_KEY)
+		(void) hex_decode(text, 2 * sizeof(WireKey), (char *) c->change.key.bytes);
+	else
+		strlcpy(c->change.name, text, sizeof(c->change.name));
+	(void) command_wait(c, COMMAND_CHANGE);
 }
 
 /* The node that an argument names; this one if it is null. */
@@ -271,14 +268,14 @@ static void drain(NdNodeId node, bool until_start, WaitReport *report)
 	if (node == nodedb_shared->self)
 		pg_atomic_write_u32(&nodedb_health->drain_caller, (uint32) MyProcPid);
 	was_drained = drain_state(node) != RESUMED;
-	c = begin_change(NODE_CHANGE_DRAIN, node, until_start, "");
+	c = command_begin_change(NODE_CHANGE_DRAIN, node, until_start);
 	/* This call takes over from an earlier one whose drain is not undone yet. */
 	while (node != 0 && replace_undo(node, 0))
 		was_drained = false;
 	to_undo = UInt32GetDatum(was_drained ? 0 : node);
 	PG_ENSURE_ERROR_CLEANUP(undo_drain, to_undo);
 	{
-		(void) command_wait(c, COMMAND_NONE);
+		(void) command_wait(c, COMMAND_CHANGE);
 		drained = await_drain(node, report);
 	}
 	PG_END_ENSURE_ERROR_CLEANUP(undo_drain, to_undo);
@@ -301,7 +298,7 @@ Datum nodedb_drain_node(PG_FUNCTION_ARGS)
 
 Datum nodedb_resume_node(PG_FUNCTION_ARGS)
 {
-	(void) request_change(NODE_CHANGE_RESUME, node_argument(fcinfo, 0), 0, "");
+	request_change(NODE_CHANGE_RESUME, node_argument(fcinfo, 0), 0, "");
 	PG_RETURN_VOID();
 }
 
@@ -369,7 +366,7 @@ Datum nodedb_rename_node(PG_FUNCTION_ARGS)
 	if (name[0] == '\0' || strlen(name) >= ND_NAME_MAX)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a node name must be 1 to %d bytes long", ND_NAME_MAX - 1)));
-	(void) request_change(NODE_CHANGE_NAME, (NdNodeId) PG_GETARG_INT32(0), 0, name);
+	request_change(NODE_CHANGE_NAME, (NdNodeId) PG_GETARG_INT32(0), 0, name);
 	PG_RETURN_VOID();
 }
 
@@ -407,7 +404,7 @@ Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 						errdetail("An even number of voters tolerates no more failures than the "
 								  "odd number below it."),
 						errhint("Pass NULL to make all nodes voters.")));
-	(void) request_change(NODE_CHANGE_VOTERS, 0, (uint32) wanted, "");
+	request_change(NODE_CHANGE_VOTERS, 0, (uint32) wanted, "");
 	while (!voters_settled((uint32) wanted))
 		sleep_until_next_poll();
 	PG_RETURN_VOID();
@@ -415,7 +412,10 @@ Datum nodedb_set_voters(PG_FUNCTION_ARGS)
 
 Datum nodedb_rotate_token(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_TEXT_P(cstring_to_text(request_change(NODE_CHANGE_TOKEN, 0, 0, "")));
+	NodedbCommand *c = command_begin_change(NODE_CHANGE_TOKEN, 0, 0);
+
+	c->token[0] = '\0';
+	PG_RETURN_TEXT_P(cstring_to_text(command_wait(c, COMMAND_CHANGE)->text));
 }
 
 /* A node that misses the key changes of all its peers can no longer authenticate any of them. */
@@ -447,7 +447,7 @@ Datum nodedb_set_node_key(PG_FUNCTION_ARGS)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("a key fingerprint must have %d hexadecimal digits", 2 * WIRE_KEY_BYTES),
 				 errhint("Run nodedb.status() on the node whose key has changed.")));
-	(void) request_change(NODE_CHANGE_KEY, (NdNodeId) PG_GETARG_INT32(0), 0, fingerprint);
+	request_change(NODE_CHANGE_KEY, (NdNodeId) PG_GETARG_INT32(0), 0, fingerprint);
 	warn_about_absent_nodes((NdNodeId) PG_GETARG_INT32(0));
 	PG_RETURN_VOID();
 }
@@ -461,8 +461,8 @@ Datum nodedb_set_node_key(PG_FUNCTION_ARGS)
  */
 Datum nodedb_transfer_leadership(PG_FUNCTION_ARGS)
 {
-	(void) request_change(NODE_CHANGE_LEADER, (NdNodeId) PG_GETARG_INT32(1),
-						  (uint32) PG_GETARG_INT32(0), "");
+	request_change(NODE_CHANGE_LEADER, (NdNodeId) PG_GETARG_INT32(1), (uint32) PG_GETARG_INT32(0),
+				   "");
 	PG_RETURN_VOID();
 }
 
@@ -474,12 +474,12 @@ Datum nodedb_set_preferred_zone(PG_FUNCTION_ARGS)
 	command_require_running();
 	if (nodedb_shared != NULL && zone[0] != '\0')
 		zone_require_data_node(zone);
-	(void) request_change(NODE_CHANGE_PREFERRED_ZONE, 0, 0, zone);
+	request_change(NODE_CHANGE_PREFERRED_ZONE, 0, 0, zone);
 	PG_RETURN_VOID();
 }
 
 Datum nodedb_balance_leadership(PG_FUNCTION_ARGS)
 {
-	(void) request_change(NODE_CHANGE_BALANCE, 0, 0, "");
+	request_change(NODE_CHANGE_BALANCE, 0, 0, "");
 	PG_RETURN_VOID();
 }

@@ -89,12 +89,13 @@ NodedbCommand *command_begin(void)
 						errmsg("another session is changing the cluster from this node"),
 						errhint("Try again when it has finished.")));
 	c = &nodedb_shared->command;
-	if (c->kind != COMMAND_NONE || c->change != 0)
+	if (c->kind != COMMAND_NONE)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
 				 errmsg("a cluster command from a disconnected session is still in progress"),
 				 errhint("Try again in 30 seconds.")));
 	pg_atomic_write_u32(&c->done, 0);
+	c->detail[0] = '\0';
 	c->pid = MyProcPid;
 	c->pgprocno = pg_procno(MyProc);
 	return c;
@@ -104,14 +105,11 @@ NodedbCommand *command_begin(void)
  * Hand it over and wait. The lock is held meanwhile; LWLockAcquire holds off interrupts, so cancels are looked at by hand: the command itself goes
  * on, only nobody waits for it. A joining that nobody has answered yet ends.
  */
-char *command_wait(NodedbCommand *c, CommandKind kind)
+NodedbCommand *command_wait(NodedbCommand *c, CommandKind kind)
 {
-	char *text;
-	char *detail;
-	char *hint;
-	int sqlerrcode;
-	NdStatus status;
+	NodedbCommand *result = palloc(sizeof(NodedbCommand));
 
+	c->deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), c->timeout_ms);
 	pg_write_barrier();
 	c->kind = kind;
 	SetLatch(nodedb_shared->raft_latch);
@@ -126,18 +124,14 @@ char *command_wait(NodedbCommand *c, CommandKind kind)
 		latch_wait(1000, PG_WAIT_EXTENSION);
 	}
 	pg_read_barrier();
-	text = pstrdup(c->text);
-	detail = pstrdup(c->detail);
-	hint = pstrdup(c->hint);
-	status = c->status;
-	sqlerrcode = c->sqlerrcode != 0 ? c->sqlerrcode : nodedb_sqlstate(status);
+	*result = *c;
 	explicit_bzero(c->text, sizeof(c->text));
 	LWLockRelease(nodedb_shared->command_lock);
-	if (status != ND_OK)
-		ereport(ERROR, (errcode(sqlerrcode), errmsg("%s", text),
-						detail[0] != '\0' ? errdetail("%s", detail) : 0,
-						hint[0] != '\0' ? errhint("%s", hint) : 0));
-	return text;
+	if (result->status != ND_OK)
+		ereport(ERROR, (errcode(result->sqlerrcode), errmsg("%s", result->text),
+						result->detail[0] != '\0' ? errdetail("%s", result->detail) : 0,
+						result->hint[0] != '\0' ? errhint("%s", result->hint) : 0));
+	return result;
 }
 
 void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg)
@@ -289,7 +283,7 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 	command_fill_name(c, fcinfo, 0);
 	c->data_groups = groups;
 	node_properties_read(c->traits);
-	token = command_wait(c, COMMAND_INIT);
+	token = command_wait(c, COMMAND_INIT)->text;
 	if (has_factor)
 		replica_moves_set_factor(PG_GETARG_INT32(5));
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))

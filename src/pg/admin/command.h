@@ -18,7 +18,9 @@ extern NodedbCommand *command_begin(void);
 extern void command_require_running(void);
 /* Set the node name from argument `arg`, or from the settings if that is NULL. */
 extern void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg);
-/* Submit the command and wait. Returns its result in a palloc'd string, or raises its error. */
-extern char *command_wait(NodedbCommand *c, CommandKind kind);
+/* Submit the command and wait. Returns a palloc'd copy with the result, or raises its error. */
+extern NodedbCommand *command_wait(NodedbCommand *c, CommandKind kind);
+/* Like command_begin(), for a COMMAND_CHANGE of a running node (change.c). */
+extern NodedbCommand *command_begin_change(NodeChangeKind kind, NdNodeId node, uint32 number);
 
 #endif

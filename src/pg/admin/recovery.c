@@ -4,7 +4,6 @@
  */
 #include "admin/command.h"
 #include "admin/views.h"
-#include "state/replica/group_recovery.h"
 #include "node/recovery/recovery.h"
 #include "placement.h"
 #include "state/replica/replica_status.h"
@@ -56,26 +55,47 @@ static void check_recoverable(int group)
 				 "If a majority of the nodes is lost, create a new cluster (docs/backup.md).")));
 }
 
-static void warn_about_losses(int group, char *const *fields)
+static uint64 count_lost_entries(const NodeRecovery *r)
 {
-	TimestampTz earlier_time = strtoi64(fields[RECOVERY_RESULT_EARLIER_TIME], NULL, 10);
+	return Max(r->known_commit, r->report.kept_index) - r->report.kept_index;
+}
+
+static bool has_more_lost(const RecoveryReport *report)
+{
+	return report->has_unnamed || report->lost_count > RECOVERY_NAMED_MAX;
+}
+
+/* The half-applied transactions, as the text of an array. */
+static char *list_lost(const RecoveryReport *report)
+{
+	char *list = "";
+
+	for (uint32 i = 0; i < Min(report->lost_count, RECOVERY_NAMED_MAX); i++)
+		list = psprintf("%s%s%u.%u." UINT64_FORMAT, list, i > 0 ? "," : "", report->lost[i].node,
+						report->lost[i].incarnation, (uint64) report->lost[i].counter);
+	return psprintf("{%s}", list);
+}
+
+static void warn_about_losses(int group, const NodeRecovery *r)
+{
 	StringInfoData detail;
 
-	if (earlier_time != 0)
+	if (r->was_finished && r->requested_at != 0)
 		ereport(NOTICE,
 				(errmsg("data group %d is working, so this call has changed nothing", group),
 				 errdetail("The result is that of the recovery that began at %s.",
-						   timestamptz_to_str(earlier_time))));
+						   timestamptz_to_str((TimestampTz) r->requested_at))));
 	initStringInfo(&detail);
-	appendStringInfo(&detail, "The group continues from entry %s of the log on node %s.",
-					 fields[RECOVERY_RESULT_KEPT_INDEX], fields[RECOVERY_RESULT_SURVIVOR]);
-	if (strcmp(fields[RECOVERY_RESULT_LOST_ENTRIES], "0") != 0)
-		appendStringInfo(&detail, " At least %s committed entries are lost.",
-						 fields[RECOVERY_RESULT_LOST_ENTRIES]);
-	if (strcmp(fields[RECOVERY_RESULT_HALF_APPLIED], "{}") != 0)
+	appendStringInfo(&detail,
+					 "The group continues from entry " UINT64_FORMAT " of the log on node %u.",
+					 (uint64) r->report.kept_index, r->survivor);
+	if (count_lost_entries(r) > 0)
+		appendStringInfo(&detail, " At least " UINT64_FORMAT " committed entries are lost.",
+						 count_lost_entries(r));
+	if (r->report.lost_count > 0)
 		appendStringInfo(&detail, " These transactions lack their part in this group: %s.",
-						 fields[RECOVERY_RESULT_HALF_APPLIED]);
-	if (fields[RECOVERY_RESULT_HAS_MORE][0] == 't')
+						 list_lost(&r->report));
+	if (has_more_lost(&r->report))
 		appendStringInfoString(&detail, " Transactions that span groups and are not named here may "
 										"lack their part in this group.");
 	ereport(WARNING,
@@ -89,10 +109,8 @@ static void warn_about_losses(int group, char *const *fields)
 Datum nodedb_recover_group(PG_FUNCTION_ARGS)
 {
 	int group = PG_GETARG_INT32(0);
-	char *fields[RECOVERY_RESULT_FIELDS];
+	const NodeRecovery *r;
 	NodedbCommand *c;
-	char *result;
-	char *rest;
 
 	require_loaded();
 	command_require_running();
@@ -100,17 +118,19 @@ Datum nodedb_recover_group(PG_FUNCTION_ARGS)
 	PreventInTransactionBlock(true, "nodedb.recover_group()");
 	check_recoverable(group);
 	c = command_begin();
-	c->number = (uint32) group;
+	c->recovery = (NodeRecovery){.group = group, .requested_at = GetCurrentTimestamp()};
 	c->timeout_ms = RECOVERY_TIMEOUT_MS;
-	pg_write_barrier();
-	c->change = CHANGE_RECOVER_GROUP;
-	result = command_wait(c, COMMAND_NONE);
-	for (int i = 0; i < RECOVERY_RESULT_FIELDS; i++)
-		if ((fields[i] = strtok_r(i == 0 ? result : NULL, RECOVERY_RESULT_SEPARATOR, &rest)) ==
-			NULL)
-			elog(ERROR, "nodedb: the result of the recovery is incomplete");
-	warn_about_losses(group, fields);
-	PG_RETURN_DATUM(HeapTupleGetDatum(BuildTupleFromCStrings(describe_result(fcinfo), fields)));
+	r = &command_wait(c, COMMAND_RECOVER)->recovery;
+	warn_about_losses(group, r);
+
+	char *columns[] = {psprintf("%u", r->survivor),
+					   psprintf(UINT64_FORMAT, (uint64) r->report.kept_index),
+					   psprintf(UINT64_FORMAT, count_lost_entries(r)),
+					   psprintf("%u", r->report.finished_count),
+					   list_lost(&r->report),
+					   has_more_lost(&r->report) ? "t" : "f"};
+
+	PG_RETURN_DATUM(HeapTupleGetDatum(BuildTupleFromCStrings(describe_result(fcinfo), columns)));
 }
 
 /* ---- backup_nodes() ---- */

@@ -14,7 +14,6 @@
 #include "state/member/databases.h"
 #include "ddl/ddl.h"
 #include "state/member/health.h"
-#include "node/change.h"
 #include "placement.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
@@ -188,16 +187,10 @@ static void begin_call(const char *function)
 
 static void request_goal(NodeChangeKind kind, uint32 number, NdNodeId from, NdNodeId to)
 {
-	NodedbCommand *c = command_begin();
+	NodedbCommand *c = command_begin_change(kind, from, number);
 
-	c->node = from;
-	c->number = number;
-	nodedb_health->replicas.move_target = to;
-	c->name[0] = '\0';
-	c->timeout_ms = nodedb_commit_timeout;
-	pg_write_barrier();
-	c->change = kind;
-	(void) command_wait(c, COMMAND_NONE);
+	c->change.target = to;
+	(void) command_wait(c, COMMAND_CHANGE);
 }
 
 /* ---- the factor ---- */

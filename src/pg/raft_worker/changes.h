@@ -10,6 +10,11 @@
 /* Advance the requested change, if there is one. */
 extern void changes_turn(void);
 
+/* Advance a COMMAND_RECOVER (recovery_host.c). */
+extern void recovery_host_turn(NodedbCommand *c);
+/* Update ReplicaStatus.recoveries. Returns the number of groups that have lately lost parts. */
+extern uint32 recovery_host_publish(void);
+
 /* Return the number of clients. While this node is drained, also terminate their sessions. */
 extern uint32 drain_turn(void);
 

@@ -30,9 +30,11 @@
 
 #include "access/xlog.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
 
 #define REMOVE_TRIES_MS 10000
+#define SECRET_BYTES 16
 
 typedef struct Visitor
 {
@@ -57,25 +59,18 @@ static struct
 	bool accepted;
 	bool refused; /* join.text says why */
 	WireJoinAnswer join;
-	NodeGrowth growth;					  /* GROW */
-	NodeSplit split;					  /* GROW, if it has a source */
-	uint64 again_tick;					  /* REMOVE */
-	char detail[SEEDS_DESCRIPTION_BYTES]; /* of the answer to come */
+	NodeGrowth growth; /* GROW */
+	NodeSplit split;   /* GROW, if it has a source */
+	uint64 again_tick; /* REMOVE */
 } cmd;
 
-static void answer(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
-	pg_attribute_printf(4, 5);
-
-/* The command is over. sqlerrcode 0: that of the status. */
-static void answer(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
+void command_finish(NdStatus status, int sqlerrcode, const char *hint, const char *fmt, ...)
 {
 	NodedbCommand *c = &nodedb_shared->command;
 	va_list args;
 
 	c->status = status;
-	c->sqlerrcode = sqlerrcode;
-	strlcpy(c->detail, cmd.detail, sizeof(c->detail));
-	cmd.detail[0] = '\0';
+	c->sqlerrcode = sqlerrcode != 0 ? sqlerrcode : nodedb_sqlstate(status);
 	strlcpy(c->hint, hint ? hint : "", sizeof(c->hint));
 	va_start(args, fmt);
 	vsnprintf(c->text, sizeof(c->text), fmt, args);
@@ -89,7 +84,7 @@ static void answer(NdStatus status, int sqlerrcode, const char *hint, const char
 	SetLatch(&ProcGlobal->allProcs[c->pgprocno].procLatch);
 }
 
-#define finish(status, ...) answer((status), 0, NULL, __VA_ARGS__)
+#define finish(status, ...) command_finish((status), 0, NULL, __VA_ARGS__)
 
 NdStatus command_unlink_identity(void)
 {
@@ -152,25 +147,26 @@ static void set_self(WireMember *m, const char *name, NdNodeId node)
 
 /* ---- founding ---- */
 
-static void random_hex(char *out, int bytes)
+bool command_make_secret(char *secret)
 {
-	uint8 raw[32];
+	char raw[SECRET_BYTES];
+	bool made = pg_strong_random(raw, sizeof(raw));
 
-	if (!pg_strong_random(raw, bytes))
-		ereport(ERROR,
-				(errcode(ERRCODE_INTERNAL_ERROR), errmsg("could not generate random bytes")));
-	for (int i = 0; i < bytes; i++)
-		sprintf(out + 2 * i, "%02x", raw[i]);
+	secret[hex_encode(raw, sizeof(raw), secret)] = '\0';
 	explicit_bzero(raw, sizeof(raw));
+	return made;
 }
 
-static void return_token(void)
+void command_return_token(const char *secret)
 {
+	JoinToken token = {.cluster_id = nodedb_shared->cluster_id,
+					   .tls_only = node_cluster_requires_tls(rw.node)};
 	char text[JOIN_TOKEN_TEXT_MAX];
 
-	cmd.token.tls_only = node_cluster_requires_tls(rw.node);
-	join_token_format(&cmd.token, text);
+	strlcpy(token.secret, secret, sizeof(token.secret));
+	join_token_format(&token, text);
 	finish(ND_OK, "%s", text);
+	explicit_bzero(&token, sizeof(token));
 	explicit_bzero(text, sizeof(text));
 }
 
@@ -190,10 +186,10 @@ static void run_init(NodedbCommand *c)
 		}
 		memset(&cmd, 0, sizeof(cmd));
 		cmd.active = true;
-		if (!pg_strong_random(&cmd.token.cluster_id, sizeof(cmd.token.cluster_id)))
+		if (!pg_strong_random(&cmd.token.cluster_id, sizeof(cmd.token.cluster_id)) ||
+			!command_make_secret(cmd.token.secret))
 			ereport(ERROR,
 					(errcode(ERRCODE_INTERNAL_ERROR), errmsg("could not generate random bytes")));
-		random_hex(cmd.token.secret, 16);
 		/* A restored backup has the key of the node that it was taken from. */
 		status = keys_remove_file();
 		if (status != ND_OK)
@@ -233,7 +229,7 @@ static void run_init(NodedbCommand *c)
 	/* The token's hash goes through the log of the metadata group: wait until it is in force. */
 	status = node_set_token(rw.node, cmd.token.secret, strlen(cmd.token.secret));
 	if (status == ND_OK)
-		return_token();
+		command_return_token(cmd.token.secret);
 	else if (status != ND_BUSY && status != ND_NOTLEADER && status != ND_NOLEADER)
 		finish(status, "could not store the join token: %s", nd_status_text(status));
 }
@@ -309,32 +305,31 @@ static void become_member(void)
 }
 
 /* All differences as the detail, what to do about the first one as the hint. */
-static void refuse_join(const NodedbCommand *c)
+static void refuse_join(NodedbCommand *c)
 {
 	const char *at = c->traits;
 	const char *hint = NULL;
 	WireTrait mine;
 	WireTrait cluster;
 
-	cmd.detail[0] = '\0';
 	while (wire_trait_differs(&at, cmd.join.traits, &mine, &cluster))
 	{
-		size_t len = strlen(cmd.detail);
+		size_t len = strlen(c->detail);
 
 		if (mine.name[0] == '~')
 			continue;
 		if (hint == NULL)
 			hint = node_properties_remedy(mine.name, cmd.join.traits, true);
-		snprintf(cmd.detail + len, sizeof(cmd.detail) - len,
+		snprintf(c->detail + len, sizeof(c->detail) - len,
 				 "%s%s: \"%s\" here, \"%s\" in the cluster.", len > 0 ? " " : "", mine.name,
 				 mine.value, cluster.value);
 	}
-	answer(ND_WRONG_CLUSTER, hint != NULL ? ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE : 0, hint,
-		   "the node at \"%s\" refused: %s", cmd.address, cmd.join.text);
+	command_finish(ND_WRONG_CLUSTER, hint != NULL ? ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE : 0,
+				   hint, "the node at \"%s\" refused: %s", cmd.address, cmd.join.text);
 }
 
 /* The detail lists every address with its cause. */
-static void give_up_join(SeedsState state)
+static void give_up_join(NodedbCommand *c, SeedsState state)
 {
 	const char *hint = "A seed is the node port of a running node (nodedb.advertise or "
 					   "nodedb.listen, port 6543 by default), not the port for "
@@ -343,17 +338,19 @@ static void give_up_join(SeedsState state)
 	const Seed *refusal = seeds_refusal(&cmd.seeds);
 
 	if (state != SEEDS_REFUSED || cmd.seeds.count > 1)
-		seeds_describe(&cmd.seeds, cmd.detail, sizeof(cmd.detail));
+		seeds_describe(&cmd.seeds, c->detail, sizeof(c->detail));
 	if (state == SEEDS_REFUSED)
 		finish(ND_WRONG_CLUSTER, "the node at \"%s\" refused: %s", refusal->address,
 			   refusal->cause);
 	else if (state == SEEDS_UNREACHABLE)
-		answer(ND_NOLEADER, 0, hint, "could not get an answer from a cluster at any seed address");
+		command_finish(ND_NOLEADER, 0, hint,
+					   "could not get an answer from a cluster at any seed address");
 	else
-		answer(ND_NOLEADER, 0,
-			   "Check with nodedb.status() that the cluster has a majority, and that this server "
-			   "can reach all of its nodes.",
-			   "could not get an answer from a cluster within %d s", SEEDS_TOTAL_MS / 1000);
+		command_finish(
+			ND_NOLEADER, 0,
+			"Check with nodedb.status() that the cluster has a majority, and that this server "
+			"can reach all of its nodes.",
+			"could not get an answer from a cluster within %d s", SEEDS_TOTAL_MS / 1000);
 }
 
 static void run_join(NodedbCommand *c)
@@ -411,7 +408,7 @@ static void run_join(NodedbCommand *c)
 	if (seeds_state(&cmd.seeds) != SEEDS_TRYING)
 	{
 		raft_worker_disconnect();
-		give_up_join(seeds_state(&cmd.seeds));
+		give_up_join(c, seeds_state(&cmd.seeds));
 		return;
 	}
 	while ((seed = seeds_next(&cmd.seeds)) != NULL)
@@ -519,35 +516,38 @@ void command_tick(void)
 
 /* ---- membership and leadership ---- */
 
+/* Returns false if it has ended the command instead. */
+static bool begin_member_command(int timeout_ms)
+{
+	memset(&cmd, 0, sizeof(cmd));
+	cmd.active = true;
+	cmd.ticks_left = timeout_ms / TICK_MS;
+	if (rw.node == NULL)
+		finish(ND_INVALID, "this server is not a node of a cluster");
+	return cmd.active;
+}
+
 /* From any node: the leader of group 0 does it. */
 static void run_remove(NodedbCommand *c)
 {
 	NdStatus status;
 
-	if (rw.node == NULL)
-	{
-		finish(ND_INVALID, "this server is not a node of a cluster");
+	if (!cmd.active && !begin_member_command(REMOVE_TRIES_MS))
 		return;
-	}
-	if (!cmd.active)
-	{
-		memset(&cmd, 0, sizeof(cmd));
-		cmd.active = true;
-		cmd.ticks_left = REMOVE_TRIES_MS / TICK_MS;
-	}
 	status = node_want_removal(rw.node, c->node, &cmd.again_tick);
 	if (status == ND_OK)
 		finish(ND_OK, "done");
 	else if (status == ND_NOTFOUND)
-		answer(status, 0, "See nodedb.nodes.", "there is no node %u in the cluster", c->node);
+		command_finish(status, 0, "See nodedb.nodes.", "there is no node %u in the cluster",
+					   c->node);
 	else if (status == ND_INVALID)
-		answer(status, 0, "To shut down the cluster permanently, stop its servers.",
-			   "cannot remove node %u because it is the last %s", c->node,
-			   witness_host_cluster_has_one() ? "data node" : "voter");
+		command_finish(status, 0, "To shut down the cluster permanently, stop its servers.",
+					   "cannot remove node %u because it is the last %s", c->node,
+					   witness_host_cluster_has_one() ? "data node" : "voter");
 	else if (status != ND_BUSY)
 		finish(status, "the request was refused: %s", nd_status_text(status));
 	else if (cmd.ticks_left <= 0)
-		answer(
+		command_finish(
 			ND_NOLEADER, 0,
 			"Try again when the cluster has a majority; see nodedb.status(). If some nodes run the "
 			"first release, call the function "
@@ -558,20 +558,21 @@ static void run_remove(NodedbCommand *c)
 
 /* ---- more data groups ---- */
 
-static void refuse_growth(NdStatus status)
+static void refuse_growth(NodedbCommand *c, NdStatus status)
 {
 	const NodeGrowth *g = &cmd.growth;
 
 	switch (status)
 	{
 		case ND_TOOBIG:
-			snprintf(cmd.detail, sizeof(cmd.detail), "Node %u has room for %u data groups.",
-					 g->node, g->room);
-			answer(status, ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
-				   psprintf("Set nodedb.max_groups to %u or more on every node, restart the "
-							"servers one at a time, and try again.",
-							g->n_data_groups + 1),
-				   "there is no room for %u data groups", g->n_data_groups);
+			snprintf(c->detail, sizeof(c->detail), "Node %u has room for %u data groups.", g->node,
+					 g->room);
+			command_finish(
+				status, ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
+				psprintf("Set nodedb.max_groups to %u or more on every node, restart the "
+						 "servers one at a time, and try again.",
+						 g->n_data_groups + 1),
+				"there is no room for %u data groups", g->n_data_groups);
 			break;
 		default:
 			finish(status, "could not add data groups: %s", nd_status_text(status));
@@ -579,45 +580,49 @@ static void refuse_growth(NdStatus status)
 	}
 }
 
-static void growth_timed_out(const NodedbCommand *c)
+static void growth_timed_out(NodedbCommand *c)
 {
 	const NodeGrowth *g = &cmd.growth;
 
 	if (g->sent && cmd.split.source != 0)
 	{
-		strlcpy(cmd.detail,
+		strlcpy(c->detail,
 				"No table has changed its group. An empty data group may still be added.",
-				sizeof(cmd.detail));
-		answer(ND_NOLEADER, 0, "Try again when no replica is moving; see nodedb.status().",
-			   "could not split data group %u within %d ms", cmd.split.source, c->timeout_ms);
+				sizeof(c->detail));
+		command_finish(ND_NOLEADER, 0, "Try again when no replica is moving; see nodedb.status().",
+					   "could not split data group %u within %d ms", cmd.split.source,
+					   c->timeout_ms);
 	}
 	else if (g->sent)
 	{
-		snprintf(cmd.detail, sizeof(cmd.detail),
+		snprintf(c->detail, sizeof(c->detail),
 				 "The request for a total of %u data groups was sent, and may still take effect.",
 				 g->n_data_groups);
-		answer(ND_NOLEADER, ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN,
-			   "See nodedb.groups before you try again.",
-			   "could not confirm within %d ms that the data groups were added", c->timeout_ms);
+		command_finish(ND_NOLEADER, ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN,
+					   "See nodedb.groups before you try again.",
+					   "could not confirm within %d ms that the data groups were added",
+					   c->timeout_ms);
 	}
 	else if (g->node != 0)
 	{
-		snprintf(cmd.detail, sizeof(cmd.detail),
+		snprintf(c->detail, sizeof(c->detail),
 				 "Node %u has not reported its limit, because it is unreachable or runs a version "
 				 "that cannot add data "
 				 "groups. Nothing was changed.",
 				 g->node);
-		answer(ND_NOLEADER, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   psprintf("Start node %u, or remove it with nodedb.remove_node(%u), and try again.",
-						g->node, g->node),
-			   "could not confirm that all nodes have room for more data groups");
+		command_finish(
+			ND_NOLEADER, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+			psprintf("Start node %u, or remove it with nodedb.remove_node(%u), and try again.",
+					 g->node, g->node),
+			"could not confirm that all nodes have room for more data groups");
 	}
 	else
 	{
-		strlcpy(cmd.detail, "A majority of the nodes did not respond. Nothing was changed.",
-				sizeof(cmd.detail));
-		answer(ND_NOLEADER, 0, "Try again when the cluster has a majority; see nodedb.nodes.",
-			   "could not add data groups within %d ms", c->timeout_ms);
+		strlcpy(c->detail, "A majority of the nodes did not respond. Nothing was changed.",
+				sizeof(c->detail));
+		command_finish(ND_NOLEADER, 0,
+					   "Try again when the cluster has a majority; see nodedb.nodes.",
+					   "could not add data groups within %d ms", c->timeout_ms);
 	}
 }
 
@@ -640,14 +645,8 @@ static void run_grow(NodedbCommand *c)
 
 	if (!cmd.active)
 	{
-		if (rw.node == NULL)
-		{
-			finish(ND_INVALID, "this server is not a node of a cluster");
+		if (!begin_member_command(c->timeout_ms))
 			return;
-		}
-		memset(&cmd, 0, sizeof(cmd));
-		cmd.active = true;
-		cmd.ticks_left = c->timeout_ms / TICK_MS;
 		cmd.growth.n_data_groups = c->data_groups;
 		if (c->group != 0)
 			cmd.split = describe_split(c);
@@ -656,9 +655,9 @@ static void run_grow(NodedbCommand *c)
 	status = cmd.split.source != 0 ? node_split_group(rw.node, &cmd.split, &cmd.growth)
 								   : node_add_groups(rw.node, &cmd.growth);
 	if (status == ND_NOTFOUND && cmd.split.source != 0)
-		answer(status, ERRCODE_T_R_SERIALIZATION_FAILURE, "Retry the transaction.",
-			   "could not split data group %u because another group was added concurrently",
-			   cmd.split.source);
+		command_finish(status, ERRCODE_T_R_SERIALIZATION_FAILURE, "Retry the transaction.",
+					   "could not split data group %u because another group was added concurrently",
+					   cmd.split.source);
 	else if (status == ND_OK ||
 			 (cmd.ticks_left <= 0 && node_data_groups(rw.node) >= c->data_groups))
 	{
@@ -666,7 +665,7 @@ static void run_grow(NodedbCommand *c)
 		finish(ND_OK, "done");
 	}
 	else if (status != ND_BUSY)
-		refuse_growth(status);
+		refuse_growth(c, status);
 	else if (cmd.ticks_left <= 0)
 		growth_timed_out(c);
 }
@@ -696,6 +695,8 @@ void command_run(void)
 			case COMMAND_GROW:
 				run_grow(c);
 				break;
+			case COMMAND_CHANGE: /* changes_turn() runs this and the next */
+			case COMMAND_RECOVER:
 			case COMMAND_NONE:
 				break;
 		}
@@ -718,7 +719,7 @@ void command_run(void)
 		(void) command_unlink_identity();
 		status_state(MEMBER_NONE, "not in a cluster");
 		elog(LOG, "nodedb: %s", edata->message);
-		answer(ND_INVALID, edata->sqlerrcode, edata->hint, "%s", edata->message);
+		command_finish(ND_INVALID, edata->sqlerrcode, edata->hint, "%s", edata->message);
 		FreeErrorData(edata);
 	}
 	PG_END_TRY();
@@ -727,7 +728,7 @@ void command_run(void)
 void command_refuse(const char *why)
 {
 	if (nodedb_shared->command.kind != COMMAND_NONE)
-		answer(ND_INVALID, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-			   "See nodedb.status(). Fix the cause and restart the server.",
-			   "this node could not start: %s", why);
+		command_finish(ND_INVALID, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+					   "See nodedb.status(). Fix the cause and restart the server.",
+					   "this node could not start: %s", why);
 }

@@ -15,7 +15,6 @@
 #include "worker.h"
 
 #include "state/member/health.h"
-#include "node/change.h"
 #include "state/member/serving.h"
 
 typedef struct Undo
@@ -31,7 +30,8 @@ static bool is_finished(Undo *undo)
 	uint64 now_ms = serving_clock_ms();
 	NdStatus status;
 
-	if (c->change == NODE_CHANGE_DRAIN && c->node == undo->resume.node)
+	if (c->kind == COMMAND_CHANGE && c->change.kind == NODE_CHANGE_DRAIN &&
+		c->change.node == undo->resume.node)
 		return false;
 	status = node_change(rw.node, &undo->resume);
 	undo->saw_mark |= status == ND_BUSY;

@@ -11,7 +11,6 @@
 #include <sys/statvfs.h>
 #include <time.h>
 
-#include "state/replica/group_recovery.h"
 #include "state/member/health.h"
 #include "node/change.h"
 #include "node/operate.h"

@@ -40,8 +40,6 @@ static void receive_report(void *ctx, NdNodeId from, const uint8_t *data, size_t
 {
 	MoveReport report = {.node = from, .received_at = GetCurrentTimestamp()};
 	NdReader reader;
-	const uint8 *error;
-	uint64 error_len;
 
 	nd_reader_init(&reader, data, len);
 	report.group = nd_read_u32(&reader);
@@ -50,12 +48,8 @@ static void receive_report(void *ctx, NdNodeId from, const uint8_t *data, size_t
 	report.progress.tables_total = nd_read_u32(&reader);
 	report.progress.bytes_done = nd_read_u64(&reader);
 	report.progress.bytes_total = nd_read_u64(&reader);
-	error_len = nd_read_varint(&reader);
-	error = nd_read_bytes(&reader, error_len);
-	if (reader.failed || error_len >= MOVE_ERROR_BYTES)
-		return;
-	memcpy(report.progress.error, error, error_len);
-	store_report(&report);
+	if (nd_read_text(&reader, report.progress.error, MOVE_ERROR_BYTES))
+		store_report(&report);
 }
 
 void move_reports_start(void)
@@ -76,8 +70,7 @@ static void send_report(NdGroupId group)
 	nd_buf_u32(&message, progress.tables_total);
 	nd_buf_u64(&message, progress.bytes_done);
 	nd_buf_u64(&message, progress.bytes_total);
-	nd_buf_varint(&message, strlen(progress.error));
-	nd_buf_bytes(&message, progress.error, strlen(progress.error));
+	nd_buf_text(&message, progress.error);
 	/* Only this process writes the list of members. */
 	for (uint32 i = 0; !message.failed && i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node != nodedb_shared->self)

@@ -1,61 +1,27 @@
 /*
  * recovery_host.c: runs node_recover_group() for a backend, and publishes the recent recoveries
- * (../state/replica/group_recovery.h).
+ * (changes.h).
  */
+#include "changes.h"
 #include "worker.h"
 
-#include "state/replica/group_recovery.h"
 #include "state/member/health.h"
 #include "node/recovery/recovery.h"
 #include "state/member/serving.h"
 #include "state/commit/voided.h"
 
-#include "lib/stringinfo.h"
 #include "utils/timestamp.h"
 
 #define RECENT_MS (24 * 3600 * 1000)
 
-static bool is_running = false;
-static TimestampTz deadline;
-static NodeRecovery recovery;
-
-static void finish_command(NdStatus status, const char *text, const char *detail, const char *hint)
+static void fail_command(NdStatus status, const char *text, const char *detail, const char *hint)
 {
-	NodedbCommand *c = &nodedb_shared->command;
-
-	c->status = status;
-	c->sqlerrcode = status == ND_NOLEADER ? 0 : ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
-	strlcpy(c->text, text, sizeof(c->text));
-	strlcpy(c->detail, detail, sizeof(c->detail));
-	strlcpy(c->hint, hint, sizeof(c->hint));
-	is_running = false;
-	c->change = 0;
-	pg_write_barrier();
-	pg_atomic_write_u32(&c->done, 1);
-	SetLatch(&ProcGlobal->allProcs[c->pgprocno].procLatch);
+	strlcpy(nodedb_shared->command.detail, detail, sizeof(nodedb_shared->command.detail));
+	command_finish(status, status == ND_NOLEADER ? 0 : ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+				   hint, "%s", text);
 }
 
-static char *format_result(void)
-{
-	const RecoveryReport *report = &recovery.report;
-	StringInfoData text;
-
-	initStringInfo(&text);
-	appendStringInfo(&text, "%u|" UINT64_FORMAT "|" UINT64_FORMAT "|%u|{", recovery.survivor,
-					 (uint64) report->kept_index,
-					 (uint64) (Max(recovery.known_commit, report->kept_index) - report->kept_index),
-					 report->finished_count);
-	for (uint32 i = 0; i < Min(report->lost_count, RECOVERY_NAMED_MAX); i++)
-		appendStringInfo(&text, "%s%u.%u." UINT64_FORMAT, i > 0 ? "," : "", report->lost[i].node,
-						 report->lost[i].incarnation, (uint64) report->lost[i].counter);
-	appendStringInfo(&text, "}|%c",
-					 report->has_unnamed || report->lost_count > RECOVERY_NAMED_MAX ? 't' : 'f');
-	appendStringInfo(&text, "|" UINT64_FORMAT,
-					 (uint64) (recovery.was_finished ? recovery.requested_at : 0));
-	return text.data;
-}
-
-static void report_timeout(void)
+static void report_timeout(const NodeRecovery *recovery)
 {
 	static const char *const details[] = {
 		[RECOVERY_ASKING] = "Not all connected nodes have answered, or a majority of the group's "
@@ -66,46 +32,39 @@ static void report_timeout(void)
 							  "waiting for another data group, or the sequencer, that has no "
 							  "majority."};
 
-	finish_command(
-		ND_NOLEADER, psprintf("could not recover data group %u in time", recovery.group),
-		details[recovery.stage],
+	fail_command(
+		ND_NOLEADER, psprintf("could not recover data group %u in time", recovery->group),
+		details[recovery->stage],
 		"See nodedb.status(), recover any other lost groups, and call the function again for the "
 		"result.");
 }
 
-void recovery_host_turn(void)
+void recovery_host_turn(NodedbCommand *c)
 {
-	const NodedbCommand *c = &nodedb_shared->command;
-	NdStatus status;
+	NodeRecovery *recovery = &c->recovery;
+	NdStatus status = c->pid != 0 ? node_recover_group(rw.node, recovery) : ND_BUSY;
 
-	if (!is_running)
-	{
-		is_running = true;
-		recovery = (NodeRecovery){.group = c->number, .requested_at = GetCurrentTimestamp()};
-		deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), c->timeout_ms);
-	}
-	status = c->pid != 0 ? node_recover_group(rw.node, &recovery) : ND_BUSY;
 	if (status == ND_OK)
-		finish_command(status, format_result(), "", "");
+		command_finish(ND_OK, 0, NULL, "done");
 	else if (status == ND_INVALID)
-		finish_command(status, psprintf("data group %u has not lost its majority", recovery.group),
-					   "The group has a leader.",
-					   "To replace the replicas of a lost node, use nodedb.remove_node().");
+		fail_command(status, psprintf("data group %u has not lost its majority", recovery->group),
+					 "The group has a leader.",
+					 "To replace the replicas of a lost node, use nodedb.remove_node().");
 	else if (status == ND_NOTFOUND)
-		finish_command(status,
-					   psprintf("cannot recover data group %u without a replica", recovery.group),
-					   "No connected node has all rows of the group.",
-					   "Start a node that has a replica, or restore the cluster from a backup.");
+		fail_command(status,
+					 psprintf("cannot recover data group %u without a replica", recovery->group),
+					 "No connected node has all rows of the group.",
+					 "Start a node that has a replica, or restore the cluster from a backup.");
 	else if (status != ND_BUSY)
-		finish_command(status, psprintf("could not recover data group %u", recovery.group),
-					   "This node has stopped.", "See nodedb.status().");
-	else if (recovery.stage == RECOVERY_ASKING && serving_lacks_sequencer())
-		finish_command(ND_NOLEADER,
-					   psprintf("cannot recover data group %u while the sequencer has no leader",
-								recovery.group),
-					   "Nothing was changed.", SERVING_SEQUENCER_REMEDY);
-	else if (c->pid == 0 || GetCurrentTimestamp() >= deadline)
-		report_timeout();
+		fail_command(status, psprintf("could not recover data group %u", recovery->group),
+					 "This node has stopped.", "See nodedb.status().");
+	else if (recovery->stage == RECOVERY_ASKING && serving_lacks_sequencer())
+		fail_command(ND_NOLEADER,
+					 psprintf("cannot recover data group %u while the sequencer has no leader",
+							  recovery->group),
+					 "Nothing was changed.", SERVING_SEQUENCER_REMEDY);
+	else if (c->pid == 0 || GetCurrentTimestamp() >= c->deadline)
+		report_timeout(recovery);
 }
 
 static bool is_worth_reporting(const RecoveryStatus *last)

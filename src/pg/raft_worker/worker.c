@@ -17,8 +17,7 @@
 #include "util/monotonic.h"
 #include "state/member/witness.h"
 #include "lock_host.h"
-#include "backend_messages.h"
-#include "sequences.h"
+#include "state/commit/sequence_holder.h"
 #include "snapshot_host.h"
 #include "changes.h"
 #include "chunks.h"
@@ -356,10 +355,9 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	move_host_start();
 	node_set_notice_handler(rw.node, requests_notice);
 	lock_host_start();
-	backend_messages_start();
+	calls_start();
 	bulk_start();
 	link_relay_start();
-	sequences_start();
 	snapshot_host_start();
 	/* The ledger ends with the last transaction. What the checkpoint holds behind it changed no table, and is not delivered again. */
 	for (uint32 i = 1; i < raft_worker_groups(); i++)
@@ -773,7 +771,6 @@ loop(MemoryContext message_context)
 			continue;
 		copies_turn();
 		replaces_turn();
-		backend_messages_turn();
 		link_relay_turn(now);
 		bulk_turn();
 		prepare_origin_turn(now);
@@ -787,7 +784,7 @@ loop(MemoryContext message_context)
 		}
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
 		awaited = follow_shown();
-		awaited |= sequences_turn(now);
+		awaited |= calls_turn(now);
 		awaited |= prepare_replica_turn(now);
 		if (awaited)
 			applier_is_awaited();

@@ -82,8 +82,16 @@ extern void requests_reads(void);	/* begin a round when it is time */
 extern void requests_catch_up(void);	/* until NodedbShared.caught_up: ask for a read index of our own, and look whether it is shown */
 extern void requests_read_done(void *ctx, NdGroupId group, uint64_t token, NdStatus status, uint64_t index);
 
+/* calls.c: calls between nodes (node/calls.h) */
+extern void calls_start(void);
+extern bool calls_turn(uint64 now_ms);	/* before node_work(); true: a request waits for this node's applier */
+
 /* commands.c: founding, joining, membership */
 extern void command_run(void);	/* look at the command in shared memory and move it on */
+/* End the command and wake its caller. The text is the result, or else the error. sqlerrcode 0: that of the status. */
+extern void command_finish(NdStatus status, int sqlerrcode, const char *hint, const char *fmt,...) pg_attribute_printf(4, 5);
+extern bool command_make_secret(char *secret);	/* of a join token; false: there are no random bytes */
+extern void command_return_token(const char *secret);	/* ends the command */
 extern void command_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);
 extern void command_join_request(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);	/* from a caller that is not a member */
 extern void command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data, size_t len);

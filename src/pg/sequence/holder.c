@@ -172,23 +172,23 @@ static void hand_out(HolderEntry *entry, uint64 wanted, HolderReply *reply)
 	reply->receipt = (HolderReceipt){entry->term, entry->receipt};
 }
 
-static HolderResult draw_values(HolderEntry *entry, const HolderRequest *request, uint64 *awaited,
-								HolderReply *reply)
+static CallStatus draw_values(HolderEntry *entry, const HolderRequest *request, uint64 *awaited,
+							  HolderReply *reply)
 {
 	if (entry == NULL && (entry = add_entry(&request->sequence)) == NULL)
-		return HOLDER_LEASING;
+		return CALL_LATER;
 	entry->used = ++holder->clock;
 	if (entry->lease.left > 0)
 	{
 		hand_out(entry, request->wanted, reply);
-		return HOLDER_ANSWERED;
+		return CALL_OK;
 	}
 	if (*awaited != 0 && *awaited == entry->failed)
 	{
 		reply->sqlstate = entry->sqlstate;
 		strlcpy(reply->message, entry->message, HOLDER_TEXT_BYTES);
 		strlcpy(reply->hint, entry->hint, HOLDER_TEXT_BYTES);
-		return HOLDER_ANSWERED;
+		return CALL_OK;
 	}
 	if (entry->asked == 0)
 	{
@@ -198,7 +198,7 @@ static HolderResult draw_values(HolderEntry *entry, const HolderRequest *request
 		entry->wanted = request->wanted;
 	}
 	*awaited = entry->asked;
-	return HOLDER_LEASING;
+	return CALL_LATER;
 }
 
 /* Repeat the wakeup now and then, because the worker may have been terminated. */
@@ -225,17 +225,17 @@ static void report_position(HolderEntry *entry, bool reclaims, HolderReply *repl
 	discard_lease(entry);
 }
 
-HolderResult holder_serve(const HolderRequest *request, uint64 *awaited, HolderReply *reply)
+CallStatus holder_serve(const HolderRequest *request, uint64 *awaited, HolderReply *reply)
 {
 	uint64 term = current_term();
-	HolderResult result = HOLDER_ANSWERED;
+	CallStatus result = CALL_OK;
 	HolderEntry *entry;
 	bool wakes;
 
 	if (term == 0)
-		return HOLDER_ELSEWHERE;
+		return CALL_ELSEWHERE;
 	if (nodedb_watermark(HOLDER_GROUP) < request->index)
-		return HOLDER_BEHIND;
+		return CALL_BEHIND;
 	memset(reply, 0, sizeof(*reply));
 	LWLockAcquire(&holder->lock, LW_EXCLUSIVE);
 	reply->index = nodedb_watermark(HOLDER_GROUP);
@@ -248,7 +248,7 @@ HolderResult holder_serve(const HolderRequest *request, uint64 *awaited, HolderR
 		result = draw_values(entry, request, awaited, reply);
 	else
 		report_position(entry, request->operation == HOLDER_RECLAIM, reply);
-	wakes = result == HOLDER_LEASING && wakeup_is_due(&request->sequence);
+	wakes = result == CALL_LATER && wakeup_is_due(&request->sequence);
 	LWLockRelease(&holder->lock);
 	if (wakes)
 		table_wake_worker(request->sequence.database);

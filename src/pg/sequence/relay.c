@@ -1,106 +1,125 @@
 /*
- * relay.c: passes each backend's request for the holder to the raft worker, and the reply back.
+ * relay.c: the command CALL_SEQUENCE, which carries a request to the holder and its reply back.
  *
- * A backend has one request at a time, and posts it again until it is answered. That covers lost
- * messages and leader changes, so the requester's raft worker keeps no state.
+ * The bodies of HOLDER_FORMAT 1 have these fields, in little-endian byte order. A string is its u16
+ * length and its bytes.
  *
- * Invariants:
- * 1. The numbers of a mailbox's requests increase, even when another backend takes over the slot.
- * 2. A backend accepts at most one reply to a request, and none to an earlier request.
+ *   request  u32 database ID, string schema, string name, u8 operation, u64 index, u64 wanted,
+ *            u64 unused, u64 receipt term, u64 receipt number
+ *   reply    u64 index, u64 next, u64 left, u64 increment, u64 generation, u64 receipt term,
+ *            u64 receipt number, u8 has position, u64 last, u8 called, u32 SQLSTATE,
+ *            string message, string hint
+ *
+ * A request that runs again on the next leader only leaves a gap.
  */
 #include "sequence_internal.h"
 
-#include "shmem.h"
+#include "state/member/mailbox.h"
 
-#include "miscadmin.h"
-#include "port/pg_bitutils.h"
-#include "utils/wait_event.h"
-
-typedef struct Mailbox
+static void put_string(NdBuf *buf, const char *text)
 {
-	slock_t lock;		   /* protects the other fields */
-	uint64 number;		   /* backend */
-	HolderRequest request; /* backend */
-	bool posted;		   /* set by the backend, cleared by the raft worker */
-	bool answered;		   /* set by the raft worker, cleared by the backend */
-	HolderReply reply;	   /* raft worker */
-} Mailbox;
-
-/* One bit for each mailbox that may be posted, followed by the mailboxes. */
-static pg_atomic_uint32 *pending = NULL;
-static Mailbox *mailboxes = NULL;
-
-static uint32 pending_words(void)
-{
-	return ((uint32) MaxBackends + 31) / 32;
+	nd_buf_u16(buf, (uint16) strlen(text));
+	nd_buf_bytes(buf, text, strlen(text));
 }
 
-Size relay_shmem_size(void)
+/* `text` must be zeroed. */
+static void read_string(NdReader *r, char *text, size_t size)
 {
-	return add_size(MAXALIGN(pending_words() * sizeof(pg_atomic_uint32)),
-					mul_size(MaxBackends, sizeof(Mailbox)));
+	size_t len = nd_read_u16(r);
+	const uint8 *bytes = nd_read_bytes(r, len);
+
+	if (len >= size)
+		r->failed = true;
+	else if (bytes != NULL)
+		memcpy(text, bytes, len);
 }
 
-void relay_shmem_init(void *at, bool found)
+static void put_request(NdBuf *buf, const HolderRequest *request)
 {
-	pending = at;
-	mailboxes = (Mailbox *) ((char *) at + MAXALIGN(pending_words() * sizeof(pg_atomic_uint32)));
-	if (found)
-		return;
-	memset(at, 0, relay_shmem_size());
-	for (uint32 i = 0; i < pending_words(); i++)
-		pg_atomic_init_u32(&pending[i], 0);
-	for (int i = 0; i < MaxBackends; i++)
-		SpinLockInit(&mailboxes[i].lock);
+	nd_buf_u32(buf, request->sequence.database);
+	put_string(buf, request->sequence.schema);
+	put_string(buf, request->sequence.name);
+	nd_buf_u8(buf, request->operation);
+	nd_buf_u64(buf, request->index);
+	nd_buf_u64(buf, request->wanted);
+	nd_buf_u64(buf, request->unused);
+	nd_buf_u64(buf, request->receipt.term);
+	nd_buf_u64(buf, request->receipt.number);
 }
 
-/* ---- backends ---- */
-
-static uint32 my_slot(void)
+static bool read_request(NdReader *r, HolderRequest *request)
 {
-	return (uint32) (nodedb_my_slot() - nodedb_slots);
+	memset(request, 0, sizeof(*request));
+	request->sequence.database = nd_read_u32(r);
+	read_string(r, request->sequence.schema, NAMEDATALEN);
+	read_string(r, request->sequence.name, NAMEDATALEN);
+	request->operation = nd_read_u8(r);
+	request->index = nd_read_u64(r);
+	request->wanted = nd_read_u64(r);
+	request->unused = nd_read_u64(r);
+	request->receipt.term = nd_read_u64(r);
+	request->receipt.number = nd_read_u64(r);
+	return !r->failed && request->operation < HOLDER_OPERATIONS;
 }
 
-/* Post a new request, or the current one again if `request` is NULL. */
-static void post_request(const HolderRequest *request)
+static void put_reply(NdBuf *buf, const HolderReply *reply)
 {
-	uint32 slot = my_slot();
-	Mailbox *box = &mailboxes[slot];
-
-	SpinLockAcquire(&box->lock);
-	if (request != NULL)
-	{
-		box->number++;
-		box->request = *request;
-		box->answered = false;
-	}
-	box->posted = !box->answered;
-	SpinLockRelease(&box->lock);
-	pg_atomic_fetch_or_u32(&pending[slot / 32], UINT32_C(1) << (slot % 32));
-	nodedb_wake(&nodedb_shared->raft_latch);
+	nd_buf_u64(buf, reply->index);
+	nd_buf_u64(buf, (uint64) reply->values.next);
+	nd_buf_u64(buf, reply->values.left);
+	nd_buf_u64(buf, (uint64) reply->values.increment);
+	nd_buf_u64(buf, (uint64) reply->values.generation);
+	nd_buf_u64(buf, reply->receipt.term);
+	nd_buf_u64(buf, reply->receipt.number);
+	nd_buf_u8(buf, reply->has_position);
+	nd_buf_u64(buf, (uint64) reply->position.last);
+	nd_buf_u8(buf, reply->position.called);
+	nd_buf_u32(buf, (uint32) reply->sqlstate);
+	put_string(buf, reply->message);
+	put_string(buf, reply->hint);
 }
 
-static bool take_reply(HolderReply *reply)
+static bool read_reply(NdReader *r, HolderReply *reply)
 {
-	Mailbox *box = &mailboxes[my_slot()];
-	bool answered;
+	memset(reply, 0, sizeof(*reply));
+	reply->index = nd_read_u64(r);
+	reply->values.next = (int64) nd_read_u64(r);
+	reply->values.left = nd_read_u64(r);
+	reply->values.increment = (int64) nd_read_u64(r);
+	reply->values.generation = (int64) nd_read_u64(r);
+	reply->receipt.term = nd_read_u64(r);
+	reply->receipt.number = nd_read_u64(r);
+	reply->has_position = nd_read_u8(r) != 0;
+	reply->position.last = (int64) nd_read_u64(r);
+	reply->position.called = nd_read_u8(r) != 0;
+	reply->sqlstate = (int) nd_read_u32(r);
+	read_string(r, reply->message, HOLDER_TEXT_BYTES);
+	read_string(r, reply->hint, HOLDER_TEXT_BYTES);
+	return !r->failed;
+}
 
-	SpinLockAcquire(&box->lock);
-	answered = box->answered;
-	if (answered)
-		*reply = box->reply;
-	SpinLockRelease(&box->lock);
-	return answered;
+CallStatus relay_serve(CallRequest *call, NdBuf *buf)
+{
+	HolderRequest request;
+	HolderReply reply;
+	CallStatus status;
+
+	if (!read_request(&call->body, &request))
+		return CALL_UNSUPPORTED;
+	status = holder_serve(&request, &call->progress, &reply);
+	if (status == CALL_OK)
+		put_reply(buf, &reply);
+	return status;
 }
 
 /* Returns true if this node is the holder and could answer at once. */
-static bool serve_or_post(const HolderRequest *request, HolderReply *reply)
+static bool serve_or_encode(const HolderRequest *request, HolderReply *reply)
 {
 	uint64 awaited = 0;
 
-	if (holder_serve(request, &awaited, reply) == HOLDER_ANSWERED)
+	if (holder_serve(request, &awaited, reply) == CALL_OK)
 		return true;
-	post_request(request);
+	put_request(mailbox_begin(), request);
 	return false;
 }
 
@@ -108,83 +127,16 @@ void relay_send(const HolderRequest *request)
 {
 	HolderReply reply;
 
-	(void) serve_or_post(request, &reply);
+	if (!serve_or_encode(request, &reply))
+		mailbox_send((NodeCall){.command = CALL_SEQUENCE, .group = HOLDER_GROUP});
 }
 
 bool relay_call(const HolderRequest *request, HolderReply *reply)
 {
-	TimestampTz began;
-	TimestampTz posted;
+	NodeCall call = {
+		.command = CALL_SEQUENCE, .group = HOLDER_GROUP, .timeout_ms = nodedb_commit_timeout};
+	NdReader body;
 
-	if (serve_or_post(request, reply))
-		return true;
-	began = posted = GetCurrentTimestamp();
-	while (!take_reply(reply))
-	{
-		TimestampTz now = GetCurrentTimestamp();
-
-		if (TimestampDifferenceExceeds(began, now, nodedb_commit_timeout))
-			return false;
-		if (TimestampDifferenceExceeds(posted, now, HOLDER_RESEND_MS))
-		{
-			post_request(NULL);
-			posted = now;
-		}
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, HOLDER_RESEND_MS,
-						 PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-	}
-	return true;
-}
-
-/* ---- the raft worker ---- */
-
-static void collect_request(uint32 slot, RelayVisitor visit)
-{
-	Mailbox *box = &mailboxes[slot];
-	HolderRequest request;
-	uint64 number;
-	bool posted;
-
-	SpinLockAcquire(&box->lock);
-	posted = box->posted;
-	number = box->number;
-	request = box->request;
-	box->posted = false;
-	SpinLockRelease(&box->lock);
-	if (posted)
-		visit(slot, number, &request);
-}
-
-void relay_collect(RelayVisitor visit)
-{
-	for (uint32 word = 0; word < pending_words(); word++)
-	{
-		uint32 bits =
-			pg_atomic_read_u32(&pending[word]) != 0 ? pg_atomic_exchange_u32(&pending[word], 0) : 0;
-
-		for (; bits != 0; bits &= bits - 1)
-			collect_request(word * 32 + pg_rightmost_one_pos32(bits), visit);
-	}
-}
-
-void relay_deliver(uint32 slot, uint64 number, const HolderReply *reply)
-{
-	Mailbox *box;
-	bool awaited;
-
-	if (slot >= (uint32) MaxBackends)
-		return;
-	box = &mailboxes[slot];
-	SpinLockAcquire(&box->lock);
-	awaited = box->number == number && !box->answered;
-	if (awaited)
-	{
-		box->reply = *reply;
-		box->answered = true;
-	}
-	SpinLockRelease(&box->lock);
-	if (awaited)
-		SetLatch(&ProcGlobal->allProcs[nodedb_slots[slot].pgprocno].procLatch);
+	return serve_or_encode(request, reply) ||
+		   (mailbox_call(call, false, &body) == NULL && read_reply(&body, reply));
 }

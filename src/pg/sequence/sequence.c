@@ -71,7 +71,7 @@ sequence_make_local(Oid sequence)
 Size
 sequence_shmem_size(void)
 {
-	return MAXALIGN(table_shmem_size()) + MAXALIGN(holder_shmem_size()) + relay_shmem_size();
+	return MAXALIGN(table_shmem_size()) + holder_shmem_size();
 }
 
 Size
@@ -87,5 +87,4 @@ sequence_shmem_init(void *at, bool found)
 
 	table_shmem_init(at, found);
 	holder_shmem_init(holder, found);
-	relay_shmem_init(holder + MAXALIGN(holder_shmem_size()), found);
 }

@@ -168,8 +168,6 @@ extern int	holder_asks(Ask *asks, int max);
 extern void holder_fail(const Ask *ask, const ErrorData *error);
 
 /* ---- relay.c: a backend's request to the holder ---- */
-extern Size relay_shmem_size(void);
-extern void relay_shmem_init(void *at, bool found);
 /* Returns false after nodedb.commit_timeout. */
 extern bool relay_call(const HolderRequest *request, HolderReply *reply);
 /* Send a request once, without waiting. This raises no error. */

@@ -28,11 +28,6 @@ void preparation_begin_message(NdBuf *message, PrepareMessage kind, uint64 count
 	nd_buf_u64(message, counter);
 }
 
-static void put_string(NdBuf *message, const char *text)
-{
-	nd_buf_bytes(message, text, strlen(text) + 1);
-}
-
 void preparation_put_answer(NdBuf *message, const PrepareAnswer *answer)
 {
 	nd_buf_u8(message, answer->result);
@@ -40,17 +35,9 @@ void preparation_put_answer(NdBuf *message, const PrepareAnswer *answer)
 	nd_buf_u64(message, answer->digest);
 	nd_buf_u32(message, answer->item);
 	nd_buf_u32(message, (uint32) answer->sqlerrcode);
-	put_string(message, answer->message);
-	put_string(message, answer->detail);
-	put_string(message, answer->hint);
-}
-
-static void read_string(NdReader *message, char *text, Size size)
-{
-	for (Size i = 0; i < size; i++)
-		if ((text[i] = (char) nd_read_u8(message)) == '\0')
-			return;
-	message->failed = true;
+	nd_buf_text(message, answer->message);
+	nd_buf_text(message, answer->detail);
+	nd_buf_text(message, answer->hint);
 }
 
 bool preparation_read_answer(NdReader *message, PrepareAnswer *answer)
@@ -60,8 +47,8 @@ bool preparation_read_answer(NdReader *message, PrepareAnswer *answer)
 	answer->digest = nd_read_u64(message);
 	answer->item = nd_read_u32(message);
 	answer->sqlerrcode = (int32) nd_read_u32(message);
-	read_string(message, answer->message, sizeof(answer->message));
-	read_string(message, answer->detail, sizeof(answer->detail));
-	read_string(message, answer->hint, sizeof(answer->hint));
+	(void) nd_read_text(message, answer->message, sizeof(answer->message));
+	(void) nd_read_text(message, answer->detail, sizeof(answer->detail));
+	(void) nd_read_text(message, answer->hint, sizeof(answer->hint));
 	return !message->failed && answer->result <= PREPARE_AT_TURN;
 }

@@ -19,7 +19,7 @@
  *             varint count and a varint base for each data group,
  *             varint count and the chunks' indexes as varint differences,
  *             and without chunks: varint length of the body, the body, the record of definitions
- *   ANSWER    the fields of PrepareAnswer in their order, with zero-terminated strings
+ *   ANSWER    the fields of PrepareAnswer in their order, with strings as by nd_buf_text()
  *
  * Invariants:
  * 1. An answer is evidence and not a promise. It is not logged, and the log alone decides whether

@@ -1,19 +1,19 @@
 /*
  * sequence_holder.h: requests to the holder, the node that hands out ordered sequences' values.
  *
- * The holder is the leader of data group 1. A backend leaves its request in its mailbox, and its
- * raft worker carries the request to the holder and the reply back (raft_worker/sequences.c). This
- * header is what the raft worker needs. ../../sequence/README.md explains the protocol.
+ * The holder is the leader of data group 1. A backend on another node reaches it with a call
+ * (sequence/relay.c). ../../sequence/README.md explains the protocol.
  */
 #ifndef NODEDB_SEQUENCE_HOLDER_H
 #define NODEDB_SEQUENCE_HOLDER_H
 
 #include "nodedb.h"
 
+#include "node/calls.h"
+
 #define HOLDER_FORMAT 1 /* of the messages: WIRE_FORMAT_SEQUENCES */
 #define HOLDER_GROUP 1
 #define HOLDER_TEXT_BYTES 256
-#define HOLDER_RESEND_MS 50
 
 /* Identifies a sequence on all nodes. It is a hash key, so unused bytes are zero. */
 typedef struct SequenceName
@@ -78,29 +78,13 @@ typedef struct HolderReply
 	char hint[HOLDER_TEXT_BYTES];
 } HolderReply;
 
-/* ---- sequence/holder.c ---- */
-
-typedef enum HolderResult
-{
-	HOLDER_ANSWERED,
-	HOLDER_BEHIND,	/* this node has not applied request->index yet */
-	HOLDER_LEASING, /* the lease worker is busy, and will wake the raft worker */
-	HOLDER_ELSEWHERE
-} HolderResult;
-
 /*
  * Serve a request if this node is the holder. This never waits and raises no error. *awaited is 0
- * at the first call, and must be kept for the later calls for the same request.
+ * at the first call, and must be kept for the later calls for the same request. CALL_LATER means
+ * that the lease worker is busy, and will wake the raft worker.
  */
-extern HolderResult holder_serve(const HolderRequest *request, uint64 *awaited, HolderReply *reply);
-
-/* ---- sequence/relay.c, for the raft worker ---- */
-
-typedef void (*RelayVisitor)(uint32 slot, uint64 number, const HolderRequest *request);
-
-/* Visit each request that was posted, or posted again, since the last call. */
-extern void relay_collect(RelayVisitor visit);
-/* Hand over a reply. It is ignored unless it is the first one to the slot's current request. */
-extern void relay_deliver(uint32 slot, uint64 number, const HolderReply *reply);
+extern CallStatus holder_serve(const HolderRequest *request, uint64 *awaited, HolderReply *reply);
+/* The handler of CALL_SEQUENCE. */
+extern CallStatus relay_serve(CallRequest *call, NdBuf *buf);
 
 #endif

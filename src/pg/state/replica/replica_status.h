@@ -35,7 +35,6 @@ typedef struct ReplicaStatus
 	 */
 	uint32 recovery_count;
 	RecoveryStatus recoveries[ENTRY_GROUPS_MAX];
-	NdNodeId move_target; /* of NODE_CHANGE_MOVE; written by the backend that holds command_lock */
 } ReplicaStatus;
 
 /* The voting replicas of a data group. */

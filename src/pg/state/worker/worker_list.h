@@ -94,7 +94,7 @@ WORKER(DATABASE_TASK, "nodedb database task", nodedb_database_call_main,
 /* notify/notifier.c: delivers notifications from other nodes to local listeners. */
 WORKER(NOTIFIER, "nodedb notifier", nodedb_notifier_main,
 	   .connection = CONNECT_GIVEN)
-/* activity/worker.c: lists and signals this node's sessions for other nodes. */
+/* call/worker.c: serves other nodes' calls that need catalogs, such as those about sessions. */
 WORKER(SESSIONS, "nodedb sessions", nodedb_sessions_main,
 	   .connection = CONNECT_SHARED)
 /* decoding/barrier.c: commits the transactions that fix the order of a change stream. */
