@@ -4,7 +4,7 @@
  * Invariants:
  * 1. The caller's lock keeps writers out, so the latest snapshot shows all rows, whatever the
  *    transaction's isolation level is.
- * 2. A saved or written row is formed anew. It has the values of columns that were added after it,
+ * 2. A saved or written row is formed again. It has the values of columns that were added later,
  *    and nothing of dropped columns.
  */
 #include "locked_rows.h"
