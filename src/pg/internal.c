@@ -9,14 +9,14 @@
  */
 #include "internal.h"
 
+#include "util/setting_save.h"
+
 #include "executor/spi.h"
-#include "utils/guc.h"
 
 void session_internal_begin(Rights *caller)
 {
 	*caller = rights_of_nodedb(NULL);
-	(void) set_config_option("nodedb.read_consistency", "local", PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
+	setting_save("nodedb.read_consistency", "local");
 	if (SPI_connect() != SPI_OK_CONNECT)
 		elog(ERROR, "nodedb: SPI_connect failed");
 }

@@ -25,6 +25,7 @@
 #include "state/worker/background.h"
 #include "state/member/node_properties.h"
 #include "util/latch_sleep.h"
+#include "util/setting_save.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -158,8 +159,7 @@ static void set_default_access_method(void)
 	SPI_connect();
 	/* Each node says for itself whether it wants this. */
 	level = NewGUCNestLevel();
-	(void) set_config_option("nodedb.replicate_ddl", "off", PGC_SUSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
+	setting_save("nodedb.replicate_ddl", "off");
 	internal_run(sql.data, NULL);
 	AtEOXact_GUC(true, level);
 	SPI_finish();

@@ -27,6 +27,7 @@
 #include "state/worker/background.h"
 #include "stop_event.h"
 #include "util/relation_name.h"
+#include "util/setting_save.h"
 #include "util/subtransaction.h"
 
 #include "access/xact.h"
@@ -131,8 +132,7 @@ static void run_attempt(void *arg)
 	int level = NewGUCNestLevel();
 
 	if (attempt->may_retry)
-		(void) set_config_option("lock_timeout", psprintf("%d", Max(1, DeadlockTimeout / 4)),
-								 PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+		setting_save("lock_timeout", psprintf("%d", Max(1, DeadlockTimeout / 4)));
 	attempt->is_locked = subtransaction_keep_if(lock_and_reserve, attempt);
 	AtEOXact_GUC(true, level);
 }

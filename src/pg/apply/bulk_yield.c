@@ -16,6 +16,7 @@
 
 #include "bulk.h"
 #include "locks/shared.h"
+#include "wait_graph.h"
 
 #include "miscadmin.h"
 #include "storage/procarray.h"
@@ -35,14 +36,6 @@ static PGPROC *find_early_process(NodedbBulk *bulk)
 	if ((state != BULK_OPEN && state != BULK_DROPPED) || !bulk->early)
 		return NULL;
 	return BackendPidGetProc(bulk->pid);
-}
-
-static bool holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
-{
-	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
-		if ((lock->holdMask & LOCKBIT_ON(mode)) && DoLockModesConflict(mode, wanted))
-			return true;
-	return false;
 }
 
 static bool is_same_object(const LockInstanceData *a, const LockInstanceData *b)
@@ -75,7 +68,8 @@ static bool has_other_blocker(const LockData *data, const LockInstanceData *wait
 		const LockInstanceData *other = &data->locks[i];
 
 		if (other->leaderPid != bulk_pid && other->leaderPid != waiter->leaderPid &&
-			is_same_object(other, waiter) && holds_conflicting(other, waiter->waitLockMode))
+			is_same_object(other, waiter) &&
+			wait_graph_holds_conflicting(other, waiter->waitLockMode))
 			return true;
 	}
 	return false;
@@ -95,7 +89,7 @@ static bool delays_waiter(const LockData *data, const LockInstanceData *own, boo
 		if (waiter->waitLockMode == NoLock || waiter->leaderPid == own->leaderPid ||
 			!is_same_object(waiter, own))
 			continue;
-		holds = holds_conflicting(own, waiter->waitLockMode);
+		holds = wait_graph_holds_conflicting(own, waiter->waitLockMode);
 		if (stuck && (holds || (own->waitLockMode != NoLock &&
 								DoLockModesConflict(own->waitLockMode, waiter->waitLockMode))))
 			return true;
@@ -148,7 +142,7 @@ static bool blocks_ticket(const LockData *data, int bulk_pid)
 			continue;
 		for (const LockInstanceData *own = data->locks; own < end; own++)
 			if (own->leaderPid == bulk_pid && is_same_object(own, waiter) &&
-				holds_conflicting(own, waiter->waitLockMode))
+				wait_graph_holds_conflicting(own, waiter->waitLockMode))
 				return true;
 	}
 	return false;
@@ -201,7 +195,7 @@ static bool holds_table(int pid, const LOCKTAG *tag, LOCKMODE mode)
 	for (int i = 0; !holds && i < data->nelements; i++)
 		holds = data->locks[i].leaderPid == pid &&
 				memcmp(&data->locks[i].locktag, tag, sizeof(LOCKTAG)) == 0 &&
-				holds_conflicting(&data->locks[i], mode);
+				wait_graph_holds_conflicting(&data->locks[i], mode);
 	pfree(data->locks);
 	pfree(data);
 	return holds;

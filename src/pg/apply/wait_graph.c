@@ -165,7 +165,7 @@ static void add_edge(LockEdge edge)
 		lock_shared->edges[lock_shared->edge_count++] = edge;
 }
 
-static bool holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
+bool wait_graph_holds_conflicting(const LockInstanceData *lock, LOCKMODE wanted)
 {
 	for (LOCKMODE mode = 1; mode <= MaxLockMode; mode++)
 		if ((lock->holdMask & LOCKBIT_ON(mode)) && DoLockModesConflict(mode, wanted))
@@ -235,11 +235,12 @@ static void add_edges_to_processes(const Collection *c, const LockInstanceData *
 		if (other->leaderPid == waiter->leaderPid || other->pid == 0 || is_applier(other->pid) ||
 			memcmp(&other->locktag, &waiter->locktag, sizeof(LOCKTAG)) != 0)
 			continue;
-		holds = holds_conflicting(other, waiter->waitLockMode);
+		holds = wait_graph_holds_conflicting(other, waiter->waitLockMode);
 		ahead = other->waitLockMode != NoLock && other->waitStart < waiter->waitStart &&
 				other->locktag.locktag_type == LOCKTAG_RELATION &&
 				DoLockModesConflict(other->waitLockMode, waiter->waitLockMode) &&
-				!holds_conflicting(waiter, other->waitLockMode) && !serves_a_visit(c, other->pid);
+				!wait_graph_holds_conflicting(waiter, other->waitLockMode) &&
+				!serves_a_visit(c, other->pid);
 		if (holds || ahead)
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
@@ -272,7 +273,7 @@ static void add_edges_of_visit(const Collection *c, const SharedVisit *visit)
 
 		if (is_on_table(holder, visit) && holder->pid != 0 && !is_applier(holder->pid) &&
 			!is_queue_worker(c, holder->pid) &&
-			holds_conflicting(holder, lock_shared_table_mode(visit->spec.mode)))
+			wait_graph_holds_conflicting(holder, lock_shared_table_mode(visit->spec.mode)))
 			add_edge((LockEdge){.waiter_node = visit->id.node,
 								.waiter_pid = locks_owner_pid(visit->id.owner),
 								.blocker_node = nodedb_shared->self,

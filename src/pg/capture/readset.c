@@ -6,6 +6,7 @@
 #include "writeset_internal.h"
 #include "readset.h"
 
+#include "util/catalog_scan.h"
 #include "util/own_table.h"
 #include "parallel_reads.h"
 #include "util/process_mode.h"
@@ -18,7 +19,6 @@
 #include "catalog/pg_am_d.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_depend.h"
-#include "utils/fmgroids.h"
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
 
@@ -212,24 +212,18 @@ static ValueIndex *find_values(RelationInfo *info, Oid indexoid)
 
 bool readset_index_is_named(Oid index)
 {
-	Relation	catalog = table_open(DependRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, index);
 	Oid			am = nodedb_am_oid();
-	ScanKeyData keys[2];
-	SysScanDesc scan;
 	HeapTuple	tuple;
 	bool		found = false;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_classid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(RelationRelationId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_objid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(index));
-	scan = systable_beginscan(catalog, DependDependerIndexId, true, NULL, 2, keys);
 	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
 
 		found = form->refclassid == AccessMethodRelationId && form->refobjid == am;
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

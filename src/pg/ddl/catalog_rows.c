@@ -199,7 +199,7 @@ static ObjectAddress object_of_row(Relation catalog, HeapTuple row)
 	return object;
 }
 
-static bool object_exists(const ObjectAddress *object)
+bool catalog_rows_object_exists(const ObjectAddress *object)
 {
 	Relation catalog;
 	HeapTuple row;
@@ -259,7 +259,8 @@ static bool row_is_replicated(const CatalogChange *change, HeapTuple row, const 
 	}
 	if (object_is_listed(&object, dropped_local))
 		return false;
-	if (!object_exists(&object) && (object.classId != catalog || change->new_row != NULL))
+	if (!catalog_rows_object_exists(&object) &&
+		(object.classId != catalog || change->new_row != NULL))
 		return false;
 	return object_is_replicated(&object);
 }

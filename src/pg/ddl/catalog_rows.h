@@ -6,6 +6,7 @@
 
 #include "compat.h"
 
+#include "catalog/objectaddress.h"
 #include "utils/rel.h"
 
 typedef struct CatalogChange
@@ -29,5 +30,8 @@ extern const char *catalog_rows_replicated_object(const CatalogChange *change,
 
 /* Return the row's column "oid", or InvalidOid if the catalog has none. */
 extern Oid catalog_rows_oid(Relation catalog, HeapTuple row);
+
+/* Returns true for a kind of object that cannot be looked up by its OID. */
+extern bool catalog_rows_object_exists(const ObjectAddress *object);
 
 #endif

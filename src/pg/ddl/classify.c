@@ -21,6 +21,7 @@
 #include "unlogged.h"
 
 #include "state/member/cluster_version.h"
+#include "util/catalog_scan.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -46,7 +47,6 @@
 #include "parser/parse_type.h"
 #include "storage/lmgr.h"
 #include "tcop/utility.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
@@ -185,14 +185,9 @@ static List *
 dependents(Oid classid, Oid objid, char deptype)
 {
 	List	   *found = NIL;
-	Relation	catalog = table_open(DependRelationId, AccessShareLock);
-	ScanKeyData keys[2];
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_dependents(classid, objid);
 	HeapTuple	tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(classid));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(objid));
-	scan = systable_beginscan(catalog, DependReferenceIndexId, true, NULL, 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
@@ -204,8 +199,7 @@ dependents(Oid classid, Oid objid, char deptype)
 		ObjectAddressSet(*object, form->classid, form->objid);
 		found = lappend(found, object);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

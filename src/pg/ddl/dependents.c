@@ -7,22 +7,18 @@
 #include "dependents.h"
 
 #include "scope.h"
+#include "util/catalog_scan.h"
 #include "util/hash_table.h"
 
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_statistic_ext.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
 typedef struct Walk
 {
-	Relation catalog;
 	DropBehavior behavior;
 	HTAB *seen;	 /* ObjectAddress */
 	List *queue; /* the same, in the order in which they were found */
@@ -39,26 +35,19 @@ static void enqueue(Walk *walk, const ObjectAddress *object)
 
 static void enqueue_dependents(Walk *walk, const ObjectAddress *object)
 {
-	ScanKeyData keys[3];
-	SysScanDesc scan;
+	SysScanDesc scan = catalog_scan_dependents(object->classId, object->objectId);
 	HeapTuple tuple;
 
-	ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->classId));
-	ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(object->objectId));
-	ScanKeyInit(&keys[2], Anum_pg_depend_refobjsubid, BTEqualStrategyNumber, F_INT4EQ,
-				Int32GetDatum(object->objectSubId));
-	scan = systable_beginscan(walk->catalog, DependReferenceIndexId, true, NULL,
-							  object->objectSubId != 0 ? 3 : 2, keys);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_depend form = (Form_pg_depend) GETSTRUCT(tuple);
 
+		if (object->objectSubId != 0 && form->refobjsubid != object->objectSubId)
+			continue;
 		if (form->deptype != DEPENDENCY_NORMAL || walk->behavior == DROP_CASCADE)
 			enqueue(walk, &(ObjectAddress){form->classid, form->objid, form->objsubid});
 	}
-	systable_endscan(scan);
+	catalog_scan_end(scan);
 }
 
 static bool is_partition(const ObjectAddress *object)
@@ -79,7 +68,7 @@ static List *add_replicated(List *relids, Oid relid)
 
 List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior)
 {
-	Walk walk = {.catalog = table_open(DependRelationId, AccessShareLock), .behavior = behavior};
+	Walk walk = {.behavior = behavior};
 	List *relids = NIL;
 
 	walk.seen = hash_table_create("nodedb dependents", 64, sizeof(ObjectAddress),
@@ -98,7 +87,6 @@ List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior
 			relids = add_replicated(relids, get_default_partition_oid(parent));
 		enqueue_dependents(&walk, next);
 	}
-	table_close(walk.catalog, AccessShareLock);
 	hash_destroy(walk.seen);
 	return relids;
 }

@@ -98,7 +98,6 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/portal.h"
@@ -678,8 +677,7 @@ static void adopt(Build *b)
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();
-	(void) set_config_option("client_min_messages", "warning", PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
+	setting_save("client_min_messages", "warning");
 	setting_save("escape_string_warning", "off");
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));

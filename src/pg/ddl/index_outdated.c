@@ -126,19 +126,15 @@ static List *find_callers(Oid function)
 {
 	const char *name = get_func_name(function);
 	List *callers = find_dependents(ProcedureRelationId, function, ProcedureRelationId);
-	Relation catalog = table_open(ProcedureRelationId, AccessShareLock);
-	ScanKeyData key;
-	SysScanDesc scan;
+	SysScanDesc scan =
+		catalog_scan_user_oids(ProcedureRelationId, ProcedureOidIndexId, Anum_pg_proc_oid);
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_proc_oid, BTGreaterEqualStrategyNumber, F_OIDGE,
-				ObjectIdGetDatum(FirstNormalObjectId));
-	scan = systable_beginscan(catalog, ProcedureOidIndexId, true, NULL, 1, &key);
 	while (name != NULL && HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		bool is_null;
 		char *body = TextDatumGetCString(
-			heap_getattr(tuple, Anum_pg_proc_prosrc, RelationGetDescr(catalog), &is_null));
+			heap_getattr(tuple, Anum_pg_proc_prosrc, RelationGetDescr(scan->heap_rel), &is_null));
 		const char *match = strcasestr(body, name);
 
 		while (match != NULL &&
@@ -148,8 +144,7 @@ static List *find_callers(Oid function)
 			callers = lappend_oid(callers, ((Form_pg_proc) GETSTRUCT(tuple))->oid);
 		pfree(body);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return callers;
 }
 

@@ -24,11 +24,10 @@
 #include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "scope.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 
-#include "access/genam.h"
 #include "access/htup_details.h"
-#include "access/table.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
@@ -38,7 +37,6 @@
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/catcache.h"
-#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -150,16 +148,12 @@ static void take_keys(ObjectAccessType access, const NameCatalog *catalog, Oid o
 /* PostgreSQL records no dependencies on built-in types, so this reads the columns of all tables. */
 List *named_objects_reference_tables(bool only_first)
 {
-	Relation attributes = table_open(AttributeRelationId, AccessShareLock);
+	SysScanDesc scan =
+		catalog_scan_user_oids(AttributeRelationId, InvalidOid, Anum_pg_attribute_attrelid);
 	List *other_types = NIL;
 	List *tables = NIL;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple row;
 
-	ScanKeyInit(&key, Anum_pg_attribute_attrelid, BTGreaterEqualStrategyNumber, F_OIDGE,
-				ObjectIdGetDatum(FirstNormalObjectId));
-	scan = systable_beginscan(attributes, InvalidOid, false, NULL, 1, &key);
 	while (!(only_first && tables != NIL) && HeapTupleIsValid(row = systable_getnext(scan)))
 	{
 		Form_pg_attribute column = (Form_pg_attribute) GETSTRUCT(row);
@@ -178,8 +172,7 @@ List *named_objects_reference_tables(bool only_first)
 		else if (nodedb_relid_is_distributed(column->attrelid))
 			tables = lappend_oid(tables, column->attrelid);
 	}
-	systable_endscan(scan);
-	table_close(attributes, AccessShareLock);
+	catalog_scan_end(scan);
 	list_free(other_types);
 	list_sort(tables, list_oid_cmp);
 	list_deduplicate_oid(tables);

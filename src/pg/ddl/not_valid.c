@@ -67,20 +67,28 @@ static List *find_parts(Oid constraint)
 	return parts;
 }
 
-static void mark_with_parts(Oid constraint, bool valid)
+void not_valid_mark(Oid constraint, bool valid)
 {
 	Relation catalog = table_open(ConstraintRelationId, RowExclusiveLock);
 	HeapTuple tuple = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
 	Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
-	ListCell *cell;
 
 	if (form->convalidated != valid)
 	{
 		form->convalidated = valid;
 		CatalogTupleUpdate(catalog, &tuple->t_self, tuple);
-		CacheInvalidateRelcacheByRelid(form->conrelid);
+		if (OidIsValid(form->conrelid))
+			CacheInvalidateRelcacheByRelid(form->conrelid);
 	}
+	heap_freetuple(tuple);
 	table_close(catalog, RowExclusiveLock);
+}
+
+static void mark_with_parts(Oid constraint, bool valid)
+{
+	ListCell *cell;
+
+	not_valid_mark(constraint, valid);
 	foreach (cell, find_parts(constraint))
 		mark_with_parts(lfirst_oid(cell), valid);
 }

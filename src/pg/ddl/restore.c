@@ -48,7 +48,6 @@
 #include "util/process_mode.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rls.h"
 
@@ -399,8 +398,7 @@ void restore_utility(UtilityCall *call)
 		if (session_in_replicated_database() && (method = method_of(pstmt->utilityStmt)) != NULL)
 		{
 			level = NewGUCNestLevel();
-			(void) set_config_option("default_table_access_method", method, PGC_USERSET,
-									 PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+			setting_save("default_table_access_method", method);
 		}
 		if (session_in_replicated_database() && OidIsValid(nodedb_am_oid()))
 			unlogged_adapt(&pstmt, &call->source, is_restoring());

@@ -118,7 +118,7 @@ Const *results_evaluate(Node *expression)
 								  exprTypmod(expression), exprCollation(expression)));
 }
 
-static ParseState *begin_analysis(Relation rel, const char *source)
+ParseState *results_begin_analysis(Relation rel, const char *source)
 {
 	ParseState *pstate = make_parsestate(NULL);
 
@@ -132,7 +132,7 @@ static ParseState *begin_analysis(Relation rel, const char *source)
 Node *results_analyze_generation(Relation rel, Node *raw, Oid type, int32 typmod,
 								 const char *source)
 {
-	ParseState *pstate = begin_analysis(rel, source);
+	ParseState *pstate = results_begin_analysis(rel, source);
 	Node *value = transformExpr(pstate, copyObject(raw), EXPR_KIND_GENERATED_COLUMN);
 
 	value = coerce_to_target_type(pstate, value, exprType(value), type, typmod, COERCION_ASSIGNMENT,
@@ -263,7 +263,7 @@ static void store_expression(Oid relid, AttrNumber attnum, Node *raw)
 	if (raw != NULL && column.attgenerated)
 		cmd->def = results_analyze_generation(rel, raw, column.atttypid, column.atttypmod, NULL);
 	else if (raw != NULL)
-		cmd->def = cookDefault(begin_analysis(rel, NULL), copyObject(raw), column.atttypid,
+		cmd->def = cookDefault(results_begin_analysis(rel, NULL), copyObject(raw), column.atttypid,
 							   column.atttypmod, NameStr(column.attname), '\0');
 	relation_close(rel, NoLock);
 	/* A generated column would not let its expression go. */

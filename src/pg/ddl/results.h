@@ -6,6 +6,8 @@
 
 #include "ddl_internal.h"
 
+#include "parser/parse_node.h"
+
 /* The numbers are in the log. An expression is SQL text. */
 typedef enum DdlResultKind
 {
@@ -63,5 +65,8 @@ extern Const *results_evaluate(Node *expression);
 /* Analyze a generation expression as PostgreSQL does, but without folding its constants. */
 extern Node *results_analyze_generation(Relation rel, Node *raw, Oid type, int32 typmod,
 										const char *source);
+
+/* For the analysis of an expression that may refer to the relation's columns. */
+extern ParseState *results_begin_analysis(Relation rel, const char *source);
 
 #endif

@@ -61,7 +61,6 @@
 #include "optimizer/optimizer.h"
 #include "parser/parse_coerce.h"
 #include "parser/parse_expr.h"
-#include "parser/parse_relation.h"
 #include "parser/parse_type.h"
 #include "pgstat.h"
 #include "storage/lmgr.h"
@@ -202,16 +201,6 @@ ddl_refuse_local_objects(Node *expression)
 
 /* ---- what a subcommand evaluates ---- */
 
-static ParseState *
-parse_state(Relation rel, const char *source)
-{
-	ParseState *pstate = make_parsestate(NULL);
-
-	pstate->p_sourcetext = source;
-	addNSItemToQuery(pstate, addRangeTableEntryForRelation(pstate, rel, AccessShareLock, NULL, false, true), true, true, true);
-	return pstate;
-}
-
 static bool
 is_serial(ColumnDef *column)
 {
@@ -263,13 +252,13 @@ new_column_value(Relation rel, ColumnDef *column, const char *source)
 	typenameTypeIdAndMod(NULL, column->typeName, &type, &typmod);
 	if (own == NULL)
 		return get_typdefault(type);
-	return cookDefault(parse_state(rel, source), copyObject(own->raw_expr), type, typmod, column->colname, '\0');
+	return cookDefault(results_begin_analysis(rel, source), copyObject(own->raw_expr), type, typmod, column->colname, '\0');
 }
 
 static Node *
 converted_value(Relation rel, const char *name, ColumnDef *column, const char *source)
 {
-	ParseState *pstate = parse_state(rel, source);
+	ParseState *pstate = results_begin_analysis(rel, source);
 	AttrNumber	attnum = get_attnum(RelationGetRelid(rel), name);
 	Oid			type;
 	int32		typmod;
@@ -469,7 +458,7 @@ evaluate_default(Survey *s, const char *column, Node *expression, Oid type, int3
 	if (getBaseType(type) == REGROLEOID)
 		literal = psprintf("%s::pg_catalog.text::pg_catalog.regrole",
 						   quote_literal_cstr(DatumGetCString(DirectFunctionCall1(regroleout, value->constvalue))));
-	again = results_evaluate(cookDefault(parse_state(s->rel, NULL), results_parse(literal), type, typmod, column, '\0'));
+	again = results_evaluate(cookDefault(results_begin_analysis(s->rel, NULL), results_parse(literal), type, typmod, column, '\0'));
 	return !again->constisnull && datum_image_eq(value->constvalue, again->constvalue, value->constbyval, value->constlen) ? literal : NULL;
 }
 

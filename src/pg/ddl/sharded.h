@@ -31,5 +31,7 @@ extern void not_valid_validate(const Node *stmt);
 extern void not_valid_propagate(Oid constraint);
 /* Whether all members can have such a key on a sharded table. */
 extern bool not_valid_is_supported(void);
+/* Sets convalidated of one constraint of any kind, and checks no row. */
+extern void not_valid_mark(Oid constraint, bool valid);
 
 #endif

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "catalog_rows.h"
 #include "definitions.h"
 #include "names.h"
 #include "preexisting.h"
@@ -204,21 +205,6 @@ check_local_constraint(Oid constraint)
 		ddl_refuse_mixed(get_rel_name(referenced));
 }
 
-/* A command may drop what it has created: a rewrite drops its transient table and that table's types. */
-static bool
-still_there(const ObjectAddress *object)
-{
-	Relation	catalog;
-	bool		exists;
-
-	if (!is_objectclass_supported(object->classId))
-		return true;
-	catalog = table_open(object->classId, AccessShareLock);
-	exists = HeapTupleIsValid(get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId), object->objectId));
-	table_close(catalog, AccessShareLock);
-	return exists;
-}
-
 /* What was there before may depend on something else now: a sequence on the table that owns it, a policy on those that it reads. */
 static void
 check_altered(DdlCommand *c)
@@ -230,7 +216,8 @@ check_altered(DdlCommand *c)
 		ObjectAddress *object = lfirst(lc);
 
 		/* A sequence that a local table owns now is the table's, but the command has begun with a replicated one. */
-		if (still_there(object) &&
+		/* A command may drop what it has created: a rewrite drops its transient table and that table's types. */
+		if (catalog_rows_object_exists(object) &&
 			((object->classId == RelationRelationId && list_member_oid(c->relations, object->objectId)) || ddl_object_scope(object) == DDL_CLUSTER))
 			check_dependencies(object);
 	}
@@ -262,7 +249,7 @@ finish_node(DdlCommand *c)
 		ObjectAddress *object = lfirst(lc);
 		char		relkind;
 
-		if (!still_there(object))
+		if (!catalog_rows_object_exists(object))
 			continue;
 		if (object->classId == ConstraintRelationId)
 			check_local_constraint(object->objectId);
@@ -297,7 +284,7 @@ finish_cluster(DdlCommand *c)
 		ObjectAddress *object = lfirst(lc);
 		Oid			schema;
 
-		if (!still_there(object))
+		if (!catalog_rows_object_exists(object))
 			continue;
 		schema = object->classId == RelationRelationId ? get_rel_namespace(object->objectId) : InvalidOid;
 		if (OidIsValid(schema) && IsToastNamespace(schema))

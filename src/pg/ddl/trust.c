@@ -305,24 +305,6 @@ ddl_trust_begin(Node *stmt, const List *results, DdlTrust *t)
 
 /* ---- behind it ---- */
 
-static void
-mark_validity(Oid constraint, bool valid)
-{
-	Relation	catalog = table_open(ConstraintRelationId, RowExclusiveLock);
-	HeapTuple	tuple = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
-	Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
-
-	if (form->convalidated != valid)
-	{
-		form->convalidated = valid;
-		CatalogTupleUpdate(catalog, &tuple->t_self, tuple);
-		if (OidIsValid(form->conrelid))
-			CacheInvalidateRelcacheByRelid(form->conrelid);
-	}
-	heap_freetuple(tuple);
-	table_close(catalog, RowExclusiveLock);
-}
-
 /* As PostgreSQL: a CHECK together with those that descend from it. */
 static void
 mark_table(Oid relid, const char *name)
@@ -336,7 +318,7 @@ mark_table(Oid relid, const char *name)
 
 	ReleaseSysCache(tuple);
 	foreach(lc, relids)
-		mark_validity(get_relation_constraint_oid(lfirst_oid(lc), name, false), true);
+		not_valid_mark(get_relation_constraint_oid(lfirst_oid(lc), name, false), true);
 	not_valid_propagate(constraint);
 }
 
@@ -351,7 +333,7 @@ mark_suspended(const DdlTrust *t, bool valid)
 		Oid			constraint = get_relation_constraint_oid(check->relid, check->name, true);
 
 		if (OidIsValid(constraint))	/* it may have gone with a dropped column */
-			mark_validity(constraint, valid);
+			not_valid_mark(constraint, valid);
 	}
 	CommandCounterIncrement();
 }
@@ -365,7 +347,7 @@ ddl_trust_finish(const DdlTrust *t)
 	foreach(lc, t->names)
 	{
 		if (OidIsValid(t->domain))
-			mark_validity(get_domain_constraint_oid(t->domain, lfirst(lc), false), true);
+			not_valid_mark(get_domain_constraint_oid(t->domain, lfirst(lc), false), true);
 		else if (OidIsValid(t->relid))
 			mark_table(t->relid, lfirst(lc));
 	}

@@ -19,6 +19,7 @@
 #include "folding.h"
 #include "replayable.h"
 #include "results.h"
+#include "util/catalog_scan.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -51,19 +52,14 @@ static int loaded_flag; /* the bit of TypeCacheEntry.flags that says the checks 
 
 static bool has_unreplayable_domain(void)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_user_oids(ConstraintRelationId, ConstraintTypidIndexId,
+											  Anum_pg_constraint_contypid);
 	bool found = false;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_constraint_contypid, BTGreaterEqualStrategyNumber, F_OIDGE,
-				ObjectIdGetDatum(FirstNormalObjectId));
-	scan = systable_beginscan(catalog, ConstraintTypidIndexId, true, NULL, 1, &key);
 	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
 		found = !replayable_checks(((Form_pg_constraint) GETSTRUCT(tuple))->contypid);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

@@ -39,8 +39,6 @@
 #include <signal.h>
 
 #include "access/xlog.h"
-#include "catalog/pg_type_d.h"
-#include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/slot.h"

@@ -15,7 +15,6 @@
 #include "transaction_end.h"
 
 #include "access/xact.h"
-#include "catalog/pg_type_d.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "replication/slot.h"

@@ -24,6 +24,7 @@
 #include "shmem.h"
 #include "capture/writeset.h"
 #include "internal.h"
+#include "util/setting_save.h"
 
 #include "access/xact.h"
 #include "access/xlog.h"
@@ -33,7 +34,6 @@
 #include "replication/origin.h"
 #include "replication/worker_internal.h"
 #include "storage/lmgr.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_lsn.h"
 #include "utils/snapmgr.h"
@@ -81,8 +81,7 @@ static void restore_progress(void *arg)
 	bool isnull;
 
 	/* An earlier worker's last transaction may not be applied here yet. */
-	(void) set_config_option("nodedb.read_consistency", "strong", PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
+	setting_save("nodedb.read_consistency", "strong");
 	execute("SELECT lsn FROM nodedb.subscription_progress"
 			" WHERE node = $1 AND subscription = $2 AND relation = $3",
 			3, types, values, SPI_OK_SELECT);

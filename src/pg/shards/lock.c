@@ -13,11 +13,11 @@
 
 #include "locks/upgrade.h"
 #include "util/process_mode.h"
+#include "util/setting_save.h"
 #include "util/subtransaction.h"
 
 #include "catalog/pg_inherits.h"
 #include "storage/lmgr.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 
 #define ATTEMPTS_MAX 100 /* after these, the command waits as PostgreSQL does */
@@ -45,8 +45,7 @@ static void lock_tables(void *arg)
 	ListCell *cell;
 
 	if (locks->backs_off)
-		(void) set_config_option("lock_timeout", BACK_OFF_AFTER_MS, PGC_USERSET, PGC_S_SESSION,
-								 GUC_ACTION_SAVE, true, 0, false);
+		setting_save("lock_timeout", BACK_OFF_AFTER_MS);
 	foreach (cell, locks->tables)
 	{
 		Oid relid = lfirst_oid(cell);

@@ -36,6 +36,15 @@ SysScanDesc catalog_scan_by_oid(Oid catalog, Oid index, AttrNumber column, Oid v
 	return begin_scan(catalog, index, 1, &key);
 }
 
+SysScanDesc catalog_scan_user_oids(Oid catalog, Oid index, AttrNumber column)
+{
+	ScanKeyData key;
+
+	ScanKeyInit(&key, column, BTGreaterEqualStrategyNumber, F_OIDGE,
+				ObjectIdGetDatum(FirstNormalObjectId));
+	return begin_scan(catalog, index, 1, &key);
+}
+
 SysScanDesc catalog_scan_dependents(Oid class_id, Oid object)
 {
 	ScanKeyData keys[] = {oid_key(Anum_pg_depend_refclassid, class_id),

@@ -15,8 +15,10 @@
 
 /* All rows. This uses no index, so it also works before the process has selected a database. */
 extern SysScanDesc catalog_scan_all(Oid catalog);
-/* The rows that have the OID in a column, which must be the first column of the index. */
+/* The rows that have the OID in a column. The index begins with that column, or is InvalidOid. */
 extern SysScanDesc catalog_scan_by_oid(Oid catalog, Oid index, AttrNumber column, Oid value);
+/* The rows in which that column has the OID of an object that initdb did not create. */
+extern SysScanDesc catalog_scan_user_oids(Oid catalog, Oid index, AttrNumber column);
 /* The rows of pg_depend that lead to the object, or to one of its columns. */
 extern SysScanDesc catalog_scan_dependents(Oid class_id, Oid object);
 /* The rows of pg_depend that lead from the object, or from one of its columns. */

@@ -12,7 +12,6 @@
 #include "state/worker/workers.h"
 #include "util/latch_sleep.h"
 
-#include "catalog/pg_type_d.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"

@@ -6,6 +6,7 @@
 
 #include "internal.h"
 #include "nodedb.h"
+#include "util/setting_save.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -17,12 +18,10 @@
 #include "catalog/pg_extension.h"
 #include "catalog/pg_namespace.h"
 #include "commands/extension.h"
-#include "executor/spi.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/parser.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
@@ -73,10 +72,8 @@ void database_install_extension(const char *version)
 		stmt->options =
 			list_make1(makeDefElem("new_version", (Node *) makeString(pstrdup(version)), -1));
 	before = rights_of_nodedb(NULL);
-	(void) set_config_option("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION,
-							 GUC_ACTION_SAVE, true, 0, false);
-	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
-							 true, 0, false);
+	setting_save("default_table_access_method", "heap");
+	setting_save("default_tablespace", "");
 	create_schema();
 	(void) CreateExtension(make_parsestate(NULL), stmt);
 	rights_back(&before);

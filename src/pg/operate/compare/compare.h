@@ -146,6 +146,8 @@ extern void compare_want_reader(void);
  * Raises 40001 if the turn is over, or if the table is not available.
  */
 extern Relation reader_claim_turn(uint64 turn, const CompareRange *range);
+/* A copy of the key in a column, for a CompareRange. Sets *has to false if it is null. */
+extern Datum reader_copy_bound(TupleTableSlot *slot, int column, bool *has);
 
 /* findings.c: whether the error indicates damaged data. Other errors imply nothing about rows. */
 extern bool findings_is_damage(const ErrorData *edata);

@@ -13,7 +13,6 @@
 #include "shmem.h"
 #include "state/member/node_properties.h"
 
-#include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "utils/lsyscache.h"

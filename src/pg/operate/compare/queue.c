@@ -15,7 +15,6 @@
 #include "state/worker/background.h"
 #include "shmem.h"
 
-#include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"

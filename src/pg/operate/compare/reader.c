@@ -59,7 +59,7 @@ static bool round_is_over; /* as of the last turn */
 
 /* ---- the row ---- */
 
-static Datum keep_array(TupleTableSlot *slot, int column, bool *has)
+Datum reader_copy_bound(TupleTableSlot *slot, int column, bool *has)
 {
 	bool isnull;
 	Datum value = slot_getattr(slot, column, &isnull);
@@ -94,8 +94,8 @@ static bool read_row(Kept *k)
 				NAMEDATALEN);
 		strlcpy(range->table, TextDatumGetCString(slot_getattr(slot, COLUMN_TABLE, &isnull)),
 				NAMEDATALEN);
-		range->after = keep_array(slot, COLUMN_AFTER, &range->has_after);
-		range->up_to = keep_array(slot, COLUMN_UP_TO, &range->has_up_to);
+		range->after = reader_copy_bound(slot, COLUMN_AFTER, &range->has_after);
+		range->up_to = reader_copy_bound(slot, COLUMN_UP_TO, &range->has_up_to);
 		MemoryContextSwitchTo(old);
 	}
 	table_endscan(scan);

@@ -47,15 +47,6 @@ typedef struct Answer
 	StringInfoData list; /* a bytea; data is NULL if no list is wanted from this node */
 } Answer;
 
-static Datum copy_bound(TupleTableSlot *row, int column, bool *has_bound)
-{
-	bool isnull;
-	Datum value = slot_getattr(row, column, &isnull);
-
-	*has_bound = !isnull;
-	return isnull ? (Datum) 0 : PointerGetDatum(DatumGetArrayTypePCopy(value));
-}
-
 static void read_question(Answer *answer)
 {
 	Relation rel = table_open(get_relname_relid("votes", nodedb_schema_oid()), AccessShareLock);
@@ -78,8 +69,8 @@ static void read_question(Answer *answer)
 				NAMEDATALEN);
 		strlcpy(range->table, TextDatumGetCString(slot_getattr(row, VOTE_COLUMN_TABLE, &isnull)),
 				NAMEDATALEN);
-		range->after = copy_bound(row, VOTE_COLUMN_AFTER, &range->has_after);
-		range->up_to = copy_bound(row, VOTE_COLUMN_UP_TO, &range->has_up_to);
+		range->after = reader_copy_bound(row, VOTE_COLUMN_AFTER, &range->has_after);
+		range->up_to = reader_copy_bound(row, VOTE_COLUMN_UP_TO, &range->has_up_to);
 	}
 	table_endscan(scan);
 	ExecDropSingleTupleTableSlot(row);

@@ -17,7 +17,6 @@
 #include "shmem.h"
 #include "state/member/node_properties.h"
 
-#include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "storage/lmgr.h"
 #include "utils/array.h"

@@ -12,13 +12,13 @@
 #include "state/commit/ledger.h"
 #include "placement.h"
 #include "stop_event.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
 #include "state/worker/worker_settings.h"
 #include "util/setting_lookup.h"
 
-#include "access/genam.h"
 #include "access/heapam.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -91,14 +91,13 @@ void moves__raise_busy(void)
 
 List *moves__group_tables(NdGroupId group)
 {
-	Relation catalog = table_open(SecLabelRelationId, AccessShareLock);
 	List *relids = NIL;
 	SysScanDesc scan;
 	HeapTuple row;
 
 	AcceptInvalidationMessages();
 	InvalidateCatalogSnapshot();
-	scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	scan = catalog_scan_all(SecLabelRelationId);
 	while ((row = systable_getnext(scan)) != NULL)
 	{
 		const FormData_pg_seclabel *form = (const FormData_pg_seclabel *) GETSTRUCT(row);
@@ -109,8 +108,7 @@ List *moves__group_tables(NdGroupId group)
 			nodedb_relid_is_distributed(form->objoid) && placement_group(form->objoid) == group)
 			relids = lappend_oid(relids, form->objoid);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	list_sort(relids, list_oid_cmp);
 	list_deduplicate_oid(relids); /* a table can have labels of other providers too */
 	return relids;
