@@ -46,6 +46,7 @@ static void at_xact(XactEvent event, void *arg)
 	index_concurrent_at_xact(event); /* has a concurrent index build started */
 	shards_at_xact(event);			 /* lets the shard builder continue */
 	notify_at_xact(event);			 /* completes UNLISTEN */
+	advisory_at_xact(event);		 /* refuses advisory locks that C code has taken */
 	sequence_direct_at_xact(event);	 /* refuses values that C code drew from a local sequence */
 	ordered_at_xact(event);			 /* returns unused values of ordered sequences */
 	sequence_names_at_xact(event);	 /* makes the holder forget names that have changed */

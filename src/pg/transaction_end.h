@@ -39,6 +39,7 @@ extern void remote_at_xact(XactEvent event);
 extern void retry_at_xact(XactEvent event);
 extern void rights_at_xact(XactEvent event);
 extern void role_relay_at_xact(XactEvent event);
+extern void advisory_at_xact(XactEvent event);
 extern void sequence_direct_at_xact(XactEvent event);
 extern void sequence_names_at_xact(XactEvent event);
 extern void session_at_xact(XactEvent event);

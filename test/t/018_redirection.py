@@ -232,10 +232,20 @@ def connect_with_c_functions(c):
                        check=True)
     session = c.connect(1)
     for function in ("c_nextval(regclass) RETURNS bigint", "c_lo_create(oid) RETURNS oid",
-                     "c_lo_open(oid, int) RETURNS int",
+                     "c_lo_open(oid, int) RETURNS int", "c_advisory_lock(bigint) RETURNS void",
                      "c_lo_put(oid, bigint, bytea) RETURNS void"):
         session.execute(f"CREATE FUNCTION pg_temp.{function} LANGUAGE c AS '{library}'")
     return session
+
+
+@test
+def a_commit_under_an_advisory_lock_from_c_is_refused(c):
+    with connect_with_c_functions(c) as session:
+        session.execute("SELECT pg_advisory_lock(-1), pg_advisory_xact_lock_shared(-1, -2)")
+        session.execute("SELECT pg_temp.c_advisory_lock(-1)")
+        fails("0A000", session.execute, "SELECT pg_temp.c_advisory_lock(2)")
+        session.execute("SET nodedb.advisory_locks = local; SELECT pg_temp.c_advisory_lock(2)")
+        session.execute("SELECT pg_advisory_lock(3); RESET nodedb.advisory_locks")
 
 
 @test

@@ -6,6 +6,8 @@
 
 #include "nodedb.h"
 
-extern void advisory_init(void); /* installs the hooks */
+extern void advisory_init(void);
+/* This session may hold node-local locks that C code has not taken, so its commits are not checked. */
+extern void advisory_allow_local_locks(void);
 
 #endif

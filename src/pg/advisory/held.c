@@ -19,6 +19,7 @@
 #include "session/commit.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
+#include "util/own_locks.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -38,6 +39,7 @@ typedef struct Held
 } Held;
 
 static HTAB *all = NULL;
+static bool has_local_locks; /* SQL may have taken a node-local lock on purpose */
 
 LOCKTAG held_tag(EntryKey lock)
 {
@@ -135,7 +137,10 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 	bool is_new = h == NULL;
 
 	if (is_new && !cluster_is_meant())
+	{
+		advisory_allow_local_locks();
 		return LockAcquire(&tag, mode, of_session, !wait) != LOCKACQUIRE_NOT_AVAIL;
+	}
 	if (is_new && !acquire_new_lock(lock, of_session, wait))
 		return false;
 	/* Acquire PostgreSQL's lock, unless acquire_new_lock() has already done so. */
@@ -326,6 +331,43 @@ void advisory_at_subxact(SubXactEvent event)
 		end_level(level, false);
 		(void) release_unheld(false);
 	}
+}
+
+/* ---- locks that C code has taken ---- */
+
+void advisory_allow_local_locks(void)
+{
+	has_local_locks = true;
+}
+
+/* Extensions mark the locks for their own use with another value in the tag's last field. */
+static void refuse_unknown_locks(LockMode mode)
+{
+	ListCell *cell;
+
+	foreach (cell, own_locks_list(LOCKTAG_ADVISORY, held_mode((EntryKey){.mode = mode})))
+	{
+		const LOCKTAG *tag = lfirst(cell);
+		EntryKey lock = {.hash = (uint64) tag->locktag_field2 << 32 | tag->locktag_field3,
+						 .mode = mode | (tag->locktag_field4 == 2 ? LOCK_PAIR : 0)};
+
+		if ((tag->locktag_field4 == 1 || tag->locktag_field4 == 2) && held_token(lock) == 0 &&
+			cluster_is_meant())
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("C code bypassed nodedb to take an advisory lock"),
+					 errdetail("The lock does not exclude sessions on other nodes."),
+					 errhint("Take the lock in SQL. If it needs to apply only to this node, set "
+							 "nodedb.advisory_locks to \"local\".")));
+	}
+}
+
+void advisory_at_xact(XactEvent event)
+{
+	if (event != XACT_EVENT_PRE_COMMIT || has_local_locks)
+		return;
+	refuse_unknown_locks(LOCK_EXCLUSIVE);
+	refuse_unknown_locks(LOCK_SHARED);
 }
 
 /* ---- DISCARD ALL ---- */

@@ -10,6 +10,7 @@
  */
 #include "redirect.h"
 
+#include "advisory/advisory.h"
 #include "hooks.h"
 #include "nodedb.h"
 #include "state/member/adoption_state.h"
@@ -162,7 +163,11 @@ static Datum dispatch_call(PG_FUNCTION_ARGS)
 
 	if (i < 0)
 		elog(ERROR, "a redirected built-in function was called without its OID");
-	return (is_replaced(&redirections[i]) ? redirections[i].replacement : originals[i])(fcinfo);
+	if (is_replaced(&redirections[i]))
+		return redirections[i].replacement(fcinfo);
+	/* A lock that the original takes can outlast an adoption or an update of the extension. */
+	advisory_allow_local_locks();
+	return originals[i](fcinfo);
 }
 
 /*

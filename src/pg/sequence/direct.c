@@ -20,6 +20,7 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "transaction_end.h"
+#include "util/own_locks.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 
@@ -121,32 +122,6 @@ static void check_relation(Oid relid)
 							"the call, see docs/differences.md, \"Unsupported features\".")));
 }
 
-/* Check the locks that did not fit in the fast path, or that a strong locker moved out of it. */
-static void check_lock_table(void)
-{
-	List *relids = NIL;
-	ListCell *cell;
-
-	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
-	{
-		if (pg_next_lock(&MyProc->myProcLocks[i], (PROCLOCK *) NULL) == NULL)
-			continue;
-		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_SHARED);
-		for (PROCLOCK *held = pg_next_lock(&MyProc->myProcLocks[i], (PROCLOCK *) NULL);
-			 held != NULL; held = pg_next_lock(&MyProc->myProcLocks[i], held))
-		{
-			const LOCKTAG *tag = &held->tag.myLock->tag;
-
-			if (tag->locktag_type == LOCKTAG_RELATION && tag->locktag_field1 == MyDatabaseId &&
-				(held->holdMask & LOCKBIT_ON(RowExclusiveLock)))
-				relids = lappend_oid(relids, tag->locktag_field2);
-		}
-		LWLockRelease(LockHashPartitionLockByIndex(i));
-	}
-	foreach (cell, relids)
-		check_relation(lfirst_oid(cell));
-}
-
 /* nodedb's own workers advance the local sequences, and are exempt. */
 static bool is_own_worker(void)
 {
@@ -155,10 +130,15 @@ static bool is_own_worker(void)
 
 static void check_locks(void)
 {
+	ListCell *cell;
+
 	for (int i = 0; i < pg_fast_path_slots(); i++)
 		if (pg_fast_path_locks(MyProc, i) & FAST_PATH_ROW_EXCLUSIVE)
 			check_relation(MyProc->fpRelId[i]);
-	check_lock_table();
+	/* These did not fit in the fast path, or a strong locker has moved them out of it. */
+	foreach (cell, own_locks_list(LOCKTAG_RELATION, RowExclusiveLock))
+		if (((LOCKTAG *) lfirst(cell))->locktag_field1 == MyDatabaseId)
+			check_relation(((LOCKTAG *) lfirst(cell))->locktag_field2);
 }
 
 void sequence_direct_at_xact(XactEvent event)

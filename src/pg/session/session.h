@@ -9,7 +9,7 @@
 #include "util/rights.h"
 #include "utils/rel.h"
 
-extern void session_init(void);			/* _PG_init: callbacks */
+extern void session_init(void);			/* _PG_init */
 /* Is this the replicated database? False outside of a transaction until it is known. */
 extern bool session_in_replicated_database(void);
 /* For functions that need a cluster: ereports unless this is the replicated database of a node. */
