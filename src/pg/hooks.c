@@ -112,6 +112,8 @@ static ExecutorRow inner_executor_rows[] = {
 	 row_access_executor_end},
 	/* Returns unused sequence values when the outermost statement ends. */
 	{NULL, ordered_executor_run, ordered_executor_finish},
+	/* Marks the checks of foreign keys for the rows below. */
+	{foreign_key_query_executor_start},
 	/* Takes locks and waits before the statement, and releases unused row locks after it. */
 	{session_executor_start, session_executor_run},
 	/* Confirms the transaction's reads before an error leaves. */
@@ -126,13 +128,14 @@ static ExecutorRow inner_executor_rows[] = {
 };
 
 static PlannerHook *const inner_planner_rows[] = {
-	row_access_plan,	/* shows the real rows of remote tables inside a schema change */
-	xids_plan,			/* reports statements that rely on transaction IDs across nodes */
-	rewrite_plan,		/* turns identity columns into calls of nextval() */
-	read_deferred_plan, /* confirms reads before an error leaves, and follows tuple IDs */
-	pushdown_plan,		/* splits the plan into fragments, and may plan twice */
-	remote_plan,		/* keeps queries that may read remote tables out of parallel workers */
-	index_notes_plan,	/* notes mutable expressions during an index build */
+	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
+	xids_plan,				/* reports statements that rely on transaction IDs across nodes */
+	rewrite_plan,			/* turns identity columns into calls of nextval() */
+	read_deferred_plan,		/* confirms reads before an error leaves, and follows tuple IDs */
+	foreign_key_query_plan, /* tells the kinds of foreign key checks apart */
+	pushdown_plan,			/* splits the plan into fragments, and may plan twice */
+	remote_plan,			/* keeps queries that may read remote tables out of parallel workers */
+	index_notes_plan,		/* notes mutable expressions during an index build */
 	earlier_planner,
 };
 

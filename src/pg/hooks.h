@@ -129,6 +129,7 @@ extern ExecutorHook catalog_guard_executor_start;
 extern ExecutorHook database_executor_finish;
 extern ExecutorHook drain_exit_executor_start;
 extern ExecutorHook foreign_executor_run;
+extern ExecutorHook foreign_key_query_executor_start;
 extern ExecutorHook insert_batch_executor_run;
 extern ExecutorHook insert_batch_executor_start;
 extern ExecutorHook ordered_executor_finish;
@@ -173,6 +174,7 @@ static inline PlannedStmt *planner_next(Query *query, const PlannerCall *call)
 	return (*call->next)(query, &inner);
 }
 
+extern PlannerHook foreign_key_query_plan;
 extern PlannerHook index_notes_plan;
 extern PlannerHook pushdown_plan;
 extern PlannerHook read_deferred_plan;

@@ -437,6 +437,19 @@ def foreign_key_check_of_a_tiny_table(c):
 
 
 @test
+def a_query_that_only_looks_like_a_foreign_key_check_is_certified(c):
+	"""Also in a trigger of a cascade, which runs in the security context of the foreign key."""
+	lookup = "EXECUTE 'SELECT 1 FROM ONLY public.sought x WHERE id OPERATOR(pg_catalog.=) $1 FOR KEY SHARE OF x' USING %s"
+	make(c, "CREATE TABLE sought (id int PRIMARY KEY); CREATE TABLE top (id int PRIMARY KEY);"
+		 "CREATE TABLE below (id int PRIMARY KEY REFERENCES top ON DELETE CASCADE);"
+		 "CREATE FUNCTION seek() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN %s; RETURN OLD; END $$;"
+		 "CREATE TRIGGER seek BEFORE DELETE ON below FOR EACH ROW EXECUTE FUNCTION seek()" % (lookup % "OLD.id"),
+		 "INSERT INTO top VALUES (2); INSERT INTO below VALUES (2)")
+	equal(run_changed(c, "SERIALIZABLE", "DO $$ BEGIN %s; END $$" % (lookup % 1), "INSERT INTO sought VALUES (1)"), "40001")
+	equal(run_changed(c, "SERIALIZABLE", "DELETE FROM top", "INSERT INTO sought VALUES (2)"), "40001")
+
+
+@test
 def too_many_rows_become_the_table(c):
 	few = ["SET nodedb.bulk_keys = 1000", "SET enable_seqscan = off", "SET enable_bitmapscan = off"]
 	make(c, "CREATE TABLE big (id int PRIMARY KEY, n int)")

@@ -21,8 +21,19 @@
 /* The arrival time of the message that ended the last transaction, or 0 once the next one runs. */
 static TimestampTz ending_message_time = 0;
 
+/* This is repeated after the login, because a session may be older than its database's adoption. */
+static void count_as_client(void)
+{
+	if (MyProcPort != NULL && OidIsValid(MyDatabaseId) && pg_backend(MyProc) >= 0 &&
+		nodedb_slots[pg_backend(MyProc)].client_pid != MyProcPid &&
+		databases_current_is_replicated())
+		nodedb_slots[pg_backend(MyProc)].client_pid = MyProcPid;
+}
+
 void drain_exit_at_xact(XactEvent event)
 {
+	if (event == XACT_EVENT_PRE_COMMIT && IsInitProcessingMode())
+		count_as_client();
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
 		ending_message_time = GetCurrentStatementStartTimestamp();
 }
@@ -33,15 +44,6 @@ static bool must_leave(void)
 		   MyStartTimestamp <= (TimestampTz) pg_atomic_read_u64(&nodedb_health->drain_cutoff) &&
 		   MyProcPid != (int) pg_atomic_read_u32(&nodedb_health->drain_caller) &&
 		   databases_current_is_replicated();
-}
-
-/* start.c does this at login, but a session may be older than the adoption of its database. */
-static void count_as_client(void)
-{
-	if (nodedb_shared != NULL && MyBackendType == B_BACKEND && pg_backend(MyProc) >= 0 &&
-		nodedb_slots[pg_backend(MyProc)].client_pid != MyProcPid &&
-		databases_current_is_replicated())
-		nodedb_slots[pg_backend(MyProc)].client_pid = MyProcPid;
 }
 
 static void exit_if_drained(void)

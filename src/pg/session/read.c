@@ -28,6 +28,7 @@
 #include "read_partial.h"
 #include "reference.h"
 
+#include "foreign_key_query.h"
 #include "hooks.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
@@ -714,14 +715,6 @@ run_change(QueryDesc *query, const ExecutorCall *call)
 		run_after_wait(query, call, query->dest);
 }
 
-/* Triggers of a cascade run in the same security context, so the text has to match as well. */
-bool
-read_is_foreign_key_check(const QueryDesc *query)
-{
-	return InNoForceRLSOperation() && query->dest->mydest == DestSPI && query->plannedstmt->rowMarks != NIL &&
-		strncmp(query->sourceText, "SELECT 1 FROM ", 14) == 0 && strstr(query->sourceText, " FOR KEY SHARE OF x") != NULL;
-}
-
 static void
 continue_receiving(DestReceiver *self, int operation, TupleDesc columns)
 {
@@ -741,7 +734,7 @@ repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call)
 
 	if (view != NULL && (view->node != 0 || view->cluster != NULL))
 		return;					/* it was a strong read */
-	if (query->estate->es_processed != 0 || !read_is_foreign_key_check(query) || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
+	if (query->estate->es_processed != 0 || foreign_key_query(query->plannedstmt, query->estate) == FOREIGN_KEY_NONE || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
 		!read_plan_groups(query, &groups))
 		return;
 	read_rounds_expire_earlier();

@@ -162,8 +162,6 @@ extern void read_forget_waits(void);
 extern void read_before_statement(QueryDesc *query, bool must_read);
 /* READ COMMITTED: whether no outer query runs under this query's snapshot. */
 extern bool read_is_renewable(QueryDesc *query);
-/* Whether this query locks the row that a foreign key refers to, or looks for a referencing row. */
-extern bool read_is_foreign_key_check(const QueryDesc *query);
 /* Whether read_again_later() is possible for this query. */
 extern bool read_may_let_go(QueryDesc *query);
 pg_noreturn extern void read_raise_old_snapshot(void);

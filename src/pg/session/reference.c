@@ -4,6 +4,7 @@
 #include "reference.h"
 
 #include "commit_internal.h"
+#include "foreign_key_query.h"
 #include "read_internal.h"
 
 #include "capture/writeset_internal.h"
@@ -35,10 +36,9 @@ Oid reference_checked_table(const QueryDesc *query)
 	const PlannedStmt *plan = query->plannedstmt;
 	const RangeTblEntry *table;
 
-	if (list_length(plan->rtable) != 1 || !read_is_foreign_key_check(query) || parts_groups() == 1)
-		return InvalidOid;
-	/* A reference table can also be a child. The search for children has its parameter first. */
-	if (strstr(query->sourceText, " x WHERE $1") != NULL)
+	/* A reference table can also be a child. */
+	if (foreign_key_query(plan, query->estate) != FOREIGN_KEY_PARENT ||
+		list_length(plan->rtable) != 1 || parts_groups() == 1)
 		return InvalidOid;
 	table = rt_fetch(1, plan->rtable);
 	if (!nodedb_relid_is_distributed(table->relid) || !relation_entry(table->relid)->is_reference)

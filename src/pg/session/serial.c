@@ -20,6 +20,7 @@
  */
 #include "serial.h"
 
+#include "foreign_key_query.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "session.h"
@@ -73,14 +74,9 @@ serial_forget(void)
 static bool
 is_key_check(EState *estate)
 {
-	PlannedStmt *plan = estate->es_plannedstmt;
-	const char *text = estate->es_sourceText;
-	const char *end = " FOR KEY SHARE OF x";
-	size_t		length = text != NULL ? strlen(text) : 0;
+	ForeignKeyQuery kind = foreign_key_query(estate->es_plannedstmt, estate);
 
-	return list_length(plan->rowMarks) == 1 && linitial_node(PlanRowMark, plan->rowMarks)->strength == LCS_FORKEYSHARE &&
-		estate->es_param_list_info != NULL && strncmp(text, "SELECT 1 FROM ", strlen("SELECT 1 FROM ")) == 0 && length > strlen(end) &&
-		strcmp(text + length - strlen(end), end) == 0;
+	return (kind == FOREIGN_KEY_PARENT || kind == FOREIGN_KEY_CHILDREN) && list_length(estate->es_plannedstmt->rowMarks) == 1;
 }
 
 /* Queries of foreign keys that look for referencing rows bring a snapshot to compare with. */

@@ -262,8 +262,6 @@ is_replicated(Port *port)
 			refuse_as_starting();
 		database = databases_look_up_at_login(port->database_name);
 	}
-	if (database.marked && pg_backend(MyProc) >= 0)
-		nodedb_slots[pg_backend(MyProc)].client_pid = MyProcPid;
 	return database.marked;
 }
 
