@@ -43,7 +43,7 @@ static uint64 execute_statement(const char *sql, const Argument *arguments, bool
 {
 	Oid types[ARGUMENTS_MAX];
 	Datum values[ARGUMENTS_MAX];
-	char nulls[ARGUMENTS_MAX];
+	char nulls[ARGUMENTS_MAX] = {0};
 	int count = 0;
 
 	for (; arguments != NULL && OidIsValid(arguments[count].type); count++)
