@@ -33,7 +33,7 @@
  *   lock_service.c row and table locks (core/locks)
  *   voters.c       which members vote
  *   witness.c      members without tables (witness.h)
- *   replica*.c     data groups that are on some of the nodes (replicas_internal.h)
+ *   placement/     data groups that are on some of the nodes (replicas_internal.h)
  *   member_health.c  how members are, and whether one may stop
  */
 #ifndef ND_NODE_INTERNAL_H

@@ -1,5 +1,5 @@
 /*
- * replay.h: what the processes that replay entries have in common: their settings, and how they read an entry from the log.
+ * replay.h: what the processes that replay entries have in common: how they read an entry from the log.
  */
 #ifndef NODEDB_REPLAY_H
 #define NODEDB_REPLAY_H
@@ -7,7 +7,7 @@
 #include "nodedb.h"
 #include "store/store.h"
 
-/* Pin what replayed values listen to, capture nothing, find the log. Once per process, with a database connection; process life. */
+/* Capture nothing, and find the log. Once per process, with a database connection; process life. */
 extern void replay_init(void);
 
 /* SQLSTATE of a log that could not be read: damage stays, anything else (memory, descriptors, a raft worker that is starting) may pass. */

@@ -19,7 +19,7 @@
  * This applies only to sessions that restore a dump. Any other session that sets the access method
  * to heap gets node-local tables, with a warning in case the line was copied from a dump.
  *
- * This is nodedb's outermost utility hook, so it also calls protect.c, unlogged.c and convert.c,
+ * Its hook runs before ddl_utility(), so it also calls protect.c, unlogged.c and convert.c,
  * and sets the access method for extension commands (extension_tables.c).
  *
  * Invariants:
@@ -322,7 +322,7 @@ static void create_where_possible(UtilityCall *call)
 						  errdetail("The new object depends on a node-local object.")));
 }
 
-/* ---- the outermost utility hook ---- */
+/* ---- the utility hook ---- */
 
 static bool needs_inspection(PlannedStmt *pstmt, ProcessUtilityContext context)
 {

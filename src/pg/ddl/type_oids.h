@@ -35,7 +35,6 @@ extern void type_oids_run_statement(Node *stmt, TypeOidsCallback callback, void 
 
 extern Size type_oids_shmem_size(void);
 extern void type_oids_shmem_init(void *at, bool found);
-/* _PG_init, before nodedb's other hooks, so that they do not run in binary upgrade mode. */
 extern void type_oids_init(void);
 
 #endif

@@ -6,7 +6,7 @@
  * new position, yet.
  *
  * Invariants:
- * 1. Published in the COMMIT callback before the one of session.c: the row's lock is still held and the turnstile has not moved, so no later change
+ * 1. Published at the commit, before session_at_xact(): the row's lock is still held and the turnstile has not moved, so no later change
  *    of the row can have been applied here, and none can be overtaken.
  * 2. A subtransaction that rolls back takes what it staged with it: what it drew was used only inside of it.
  */

@@ -226,7 +226,7 @@ refuse_as_not_serving(const Serving *serving)
 			 errhint(LOCAL_READS_HINT " %s", serving->hint)));
 }
 
-/* What client_authentication() has found, for check_with_settings(). */
+/* What start_authentication() has found, for check_with_settings(). */
 static struct
 {
 	Serving		serving;

@@ -57,7 +57,7 @@ static const char delete_extension_rows[] =
 	"LOOP EXECUTE pg_catalog.format('DELETE FROM ONLY %s %s', t.name, t.clause); END LOOP;\n"
 	"END$$" END_COMMAND;
 
-/* Avoids lo_unlink(), which the planner hook would turn into a replicated change. */
+/* Avoids lo_unlink(), which the redirection would turn into a replicated change. */
 static const char drop_local_large_objects[] =
 	"DO $$DECLARE gone pg_catalog.oid[]; BEGIN\n"
 	"IF pg_catalog.to_regclass('nodedb.large_objects') IS NULL THEN RETURN; END IF;\n"

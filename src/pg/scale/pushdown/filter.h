@@ -13,7 +13,7 @@
 
 #include "nodedb.h"
 
-/* Installs an executor hook. Filters are used in the statements that start while `is_on` is true. */
+/* Filters are used in the statements that start while `is_on` is true. */
 extern void pushdown_filter_init(bool (*is_on)(void));
 
 #endif

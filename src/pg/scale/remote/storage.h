@@ -12,7 +12,7 @@
 #include "access/heapam.h"
 #include "access/tableam.h"
 
-/* Sets row_storage_remote and installs the planner hook. */
+/* Sets row_storage_remote. */
 extern void remote_storage_init(void);
 
 /* A scan continues with the access method that began it. Heap uses neither of these values. */

@@ -1,5 +1,5 @@
 /*
- * http_listen.c: defines nodedb.http_listen and registers the HTTP worker (http_listen.h).
+ * http_listen.c: checks nodedb.http_listen and registers the HTTP worker (http_listen.h).
  */
 #include "http_listen.h"
 

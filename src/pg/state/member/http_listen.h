@@ -13,7 +13,7 @@
 
 #define HTTP_PROBLEM_BYTES 400
 
-/* Define the setting, and register the HTTP worker if it is set. Call this from _PG_init(). */
+/* Register the HTTP worker if nodedb.http_listen is set. Call this from _PG_init(). */
 extern void http_listen_init(void);
 extern Size http_listen_shmem_size(void);
 extern void http_listen_shmem_init(void *at, bool found);

@@ -117,7 +117,7 @@ char *listen_address_problem(void)
 	HostPort address;
 	char why[HOST_PORT_WHY_BYTES];
 
-	/* check_advertise() has accepted nodedb.advertise, so only nodedb.listen can be at fault. */
+	/* The check hook has accepted nodedb.advertise, so only nodedb.listen can be at fault. */
 	return parse_advertised(&address, why) ? NULL : setting_problem(false, why);
 }
 

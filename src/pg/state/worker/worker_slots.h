@@ -10,7 +10,7 @@
 #ifndef NODEDB_WORKER_SLOTS_H
 #define NODEDB_WORKER_SLOTS_H
 
-/* Define the two settings and add their slots. Call this before any worker is registered. */
+/* Add the slots. Call this before any worker is registered. */
 extern void worker_slots_reserve(void);
 
 /*
