@@ -313,4 +313,12 @@ def pg_repack_is_refused_before_it_changes_anything(c):
     same_schema(c)
 
 
+@test
+def a_session_can_change_its_encoding(c):
+    """SET looks up a C function, which PostgreSQL then calls outside a transaction."""
+    with c.connect(1) as session:
+        session.execute("SET client_encoding = 'LATIN1'")
+        equal(session.value("SHOW client_encoding"), "LATIN1")
+
+
 main()

@@ -520,7 +520,8 @@ void catalog_guard_executor_finish(QueryDesc *query, const ExecutorCall *call)
 /*
  * Such a function is a default, a CHECK or an event trigger, for example. Its declared volatility
  * proves nothing. An SQL function either uses the executor or is inlined. A function with an argument
- * of type internal is a callback.
+ * of type internal is a callback. PostgreSQL calls one kind of those, the conversion of encodings,
+ * outside a transaction, where the function manager's wrapper would crash.
  */
 static bool may_write_catalogs(Oid function)
 {
@@ -531,8 +532,9 @@ static bool may_write_catalogs(Oid function)
 	if (!HeapTupleIsValid(row))
 		return false;
 	form = (Form_pg_proc) GETSTRUCT(row);
-	may_write = form->prolang != SQLlanguageId && form->pronamespace != nodedb_schema_oid() &&
-				(form->pronargs == 0 || form->proargtypes.values[0] != INTERNALOID);
+	may_write = form->prolang != SQLlanguageId && form->pronamespace != nodedb_schema_oid();
+	for (int i = 0; i < form->pronargs; i++)
+		may_write &= form->proargtypes.values[i] != INTERNALOID;
 	ReleaseSysCache(row);
 	return may_write;
 }
