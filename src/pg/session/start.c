@@ -43,6 +43,7 @@
 #include "utils/wait_event.h"
 
 #define POLL_MS 10
+#define REPAIR_AFTER_MS 2000	/* an applier also fails briefly while it renames local objects */
 #define START_WAIT_MS 1000		/* for an application, which may have other hosts to try */
 
 #define LOCAL_READS_HINT "Use another node, or connect with the option -c nodedb.read_consistency=local."
@@ -122,7 +123,7 @@ starting(void)
 static bool
 admits_for_repair(Port *port)
 {
-	return stuck_now() && is_privileged(port);
+	return stuck_for(REPAIR_AFTER_MS) && is_privileged(port);
 }
 
 /* How far this node is, as a sentence. */
@@ -179,7 +180,7 @@ await_start(Port *port)
 	{
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
-		if (left <= 0 || stuck_now() || (!privileged && serving_check().reason != SERVING_STARTING))
+		if (left <= 0 || (privileged ? stuck_for(REPAIR_AFTER_MS) : stuck_now()) || (!privileged && serving_check().reason != SERVING_STARTING))
 			break;
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, POLL_MS), PG_WAIT_EXTENSION);
 	}
