@@ -149,8 +149,7 @@ def a_damaged_table_is_out_of_service_until_it_is_repaired(c):
             fails(DATA_CORRUPTED, early.execute, "COMMIT")
             for statement in ("SELECT * FROM account",
                               "SELECT * FROM account WHERE id = 7",
-                              "SET nodedb.scope = database;"  # accepts any ctid
-                              " SELECT * FROM account WHERE ctid = '(0,1)'",
+                              "SELECT * FROM account WHERE ctid = '(0,1)'",
                               "SET enable_seqscan = off; SELECT count(id) FROM account",
                               "INSERT INTO account VALUES (1000)",
                               "UPDATE account SET n = 1",

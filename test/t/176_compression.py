@@ -96,7 +96,7 @@ def update_is_applied_if_only_the_origin_needs_no_index_entry(c):
         poll("the update", lambda: local(c, 2, "SELECT pad FROM t WHERE id = 1") == "x",
              SECONDS)
         filler.execute("ROLLBACK")
-    page = "SELECT ctid < '(1,0)' FROM t WHERE id = 1"
+    page = "SELECT ctid::text ~ '^.0,' FROM t WHERE id = 1"
     equal([c.value(i, page) for i in (1, 2)], ["t", "f"])
     check(c)
 

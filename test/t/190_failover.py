@@ -4,6 +4,7 @@
 Nodes 1 to 3 hold groups 2 and 3, and the sessions run on node 4, which holds neither. The tests end
 the branch's process. 188_remote_failures.py and 132_day_sharded.py stop whole nodes.
 """
+import itertools
 import os
 import signal
 
@@ -21,6 +22,7 @@ ROWS = 200
 CHANGED = "SELECT id, n FROM item WHERE n <> 0 ORDER BY id"
 WIDE = "SELECT id, repeat(max(n)::text, 9000) FROM item GROUP BY id"  # a fragment of many batches
 BRANCHES = "FROM pg_stat_activity WHERE application_name = $1"
+SCHEMA_NUMBERS = itertools.count()
 
 
 def prepare(c):
@@ -35,6 +37,16 @@ def prepare(c):
              "ALTER TABLE child ADD FOREIGN KEY (item) REFERENCES item INITIALLY DEFERRED")
     c.execute(1, "DELETE FROM child; DELETE FROM item; DELETE FROM other;"
               "INSERT INTO item SELECT generate_series(1, %d), 0" % ROWS)
+
+
+def prepare_for_tuple_ids(c):
+    """The nodes remember by a table's name where its ctids have been read, so change that name."""
+    prepare(c)
+    schema = "ids_%d" % next(SCHEMA_NUMBERS)
+    make(c, f"CREATE SCHEMA {schema}; ALTER TABLE item SET SCHEMA {schema}",
+         f"ALTER DATABASE {c.database} SET search_path = public, {schema}")
+    for server in c.servers.values():
+        server.sessions.forget()
 
 
 def lead_from(c, group, node):
@@ -172,7 +184,7 @@ def a_statement_that_waits_for_a_row_continues(c):
 
 @test
 def a_tuple_id_never_names_another_row(c):
-    prepare(c)
+    prepare_for_tuple_ids(c)
     with Sessions(c) as s:
         t = s.on(HERE)
         for level, read in (("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6"),
@@ -196,7 +208,7 @@ def a_tuple_id_never_names_another_row(c):
 
 @test
 def a_session_stays_with_the_replica_whose_tuple_ids_it_knows(c):
-    prepare(c)
+    prepare_for_tuple_ids(c)
     with Sessions(c) as s:
         t = s.on(HERE)
         for node in REPLICAS:  # dead rows make the replicas' tuple IDs differ
@@ -228,10 +240,8 @@ CLOSED = (
 
 @test
 def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
-    prepare(c)
+    prepare_for_tuple_ids(c)
     read = "SELECT ctid FROM item WHERE id = 6"
-    batch = "SELECT id FROM item WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
-    computed_batch = "SELECT id FROM item WHERE ctid >= format('(%%s,0)', %d)::tid"
     with Sessions(c) as s:
         lead_from(c, 2, 1)
         t = s.on(HERE, "CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
@@ -245,9 +255,7 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
              "DO $$DECLARE r record; BEGIN FOR r IN SELECT ctid, id FROM item LOOP"
              f" DELETE FROM item WHERE id = r.id AND r.ctid = '{tid}'; END LOOP; END$$"),
             ("SELECT FROM item WHERE set_config('app.tid', ctid::text, false) = ''",
-             "SELECT jsonb_object_agg(ctid, id) -> current_setting('app.tid') FROM item"),
-            (computed_batch % 0, computed_batch % 1))]
-        batches = s.on(HERE, batch % (0, 1))
+             "SELECT jsonb_object_agg(ctid, id) -> current_setting('app.tid') FROM item"))]
         by_text = ("DELETE FROM item WHERE ctid::text NOT IN"
                    " (SELECT min(ctid::text) FROM item GROUP BY id)")
         closed = s.on(HERE, ";".join(CLOSED + (by_text,)))
@@ -258,15 +266,12 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
                           f"id IN ({as_text} SELECT id FROM x WHERE tid = '{tid}')"):
             fails("55000", t.run, "DELETE FROM item WHERE " + condition)
         t.run(";".join(CLOSED))
-        closed.run(by_text)
+        closed.run(f"BEGIN; {read}; {by_text}; ROLLBACK")
         closed.run(f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$")
         for session, again in rereads:
             fails("55000", session.run, again)
             poll("the end of the session that has read again", lambda: c.value(
                 HERE, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", session.pid) == "0")
-        fails("55000", batches.run, batch % (1, 99))
-        equal(batches.run(batch % (0, 1)) + batches.run(batch % (1, 99)),
-              c.execute(HERE, "SELECT id FROM item ORDER BY ctid"))
         (tid,), = closed.run("SELECT ctid FROM item WHERE id = 8")
         replicas.move(c, 2, HERE, 1)
         fails("55000", closed.run, f"DELETE FROM item WHERE ctid = '{tid}'")
@@ -274,7 +279,8 @@ def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
 
 
 UNSAFE_TESTS = (
-    "ctid BETWEEN '(0,1)' AND '(0,1)'", "ctid > '(0,5)'", "same(ctid, '(0,1)')",
+    "ctid BETWEEN '(0,1)' AND '(0,1)'", "ctid > '(0,5)'", "ctid < '(1,0)'",
+    "same(ctid, '(0,1)')",
     "ctid = '(0,1)' AND 'spread'::regclass::oid = 'spread'::regclass::oid",
     "ctid > (SELECT min(ctid) FROM spread WHERE old = a.old)",
     "ctid NOT IN (SELECT min(ctid) FROM spread GROUP BY id)",
@@ -319,38 +325,56 @@ def a_tuple_id_alone_is_refused_across_shards(c):
                                 " (SELECT min(ctid) FROM spread b WHERE b.id = a.id)")
             equal(len(session.execute("SELECT ctid::text, ctid FROM spread ORDER BY id")), 99
                   if node == 1 else 98)
-            session.execute("DO $$BEGIN FOR page IN 0..1 LOOP UPDATE spread SET id = id WHERE ctid"
-                            " >= format('(%s,0)', page)::tid AND ctid < '(2,0)'; END LOOP; END$$")
             session.execute("DELETE FROM spread a USING (SELECT id, min(ctid) FROM spread GROUP BY"
                             " id) kept WHERE a.id = kept.id AND a.ctid <> kept.min")
             session.execute("DELETE FROM spread a USING spread b"
                             " WHERE a.id = b.id AND a.ctid < b.ctid")
-    equal(c.value(1, "SELECT count(*) FROM spread WHERE ctid >= '(0,0)'"), "98")
+    equal(c.value(1, "SELECT count(*) FROM spread"), "98")
     c.execute(1, "DROP TABLE spread; DROP FUNCTION same, rows_at")
 
 
 @test
-def a_tuple_id_from_another_connection_is_refused(c):
-    make(c, "CREATE TABLE note (id int, seen bool); INSERT INTO note VALUES (1), (2)",
+def a_tuple_id_from_another_node_is_refused(c):
+    make(c, "CREATE TABLE note (id int, seen bool); INSERT INTO note VALUES (1), (2), (3)",
          "CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS"
          " 'BEGIN UPDATE note SET seen = true WHERE ctid = NEW.ctid; RETURN NULL; END'",
          "CREATE TRIGGER see AFTER INSERT ON note FOR EACH ROW EXECUTE FUNCTION see()")
-    read = "SELECT ctid FROM note WHERE id = 1"
+    read = "SELECT ctid FROM note WHERE id = %d"
     with Sessions(c) as s:
-        (tid,), = s.on(1).run(read)
-        t = s.on(2, "SET nodedb.scope = server")
-        for statement in "DELETE FROM note", "SELECT * FROM note":
-            fails("55000", t.run, f"{statement} WHERE ctid = '{tid}'")
-        t.run("INSERT INTO note VALUES (3)")
-        (tid,), = t.run(read)
-        t.run(f"DELETE FROM note WHERE ctid = '{tid}'")
-    equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("2", None), ("3", "t")])
-    c.execute(1, "DROP TABLE note; DROP FUNCTION see")
+        (tid,), = s.on(1).run(read % 1)
+        equal(s.on(1).run(f"DELETE FROM note WHERE ctid = '{tid}' RETURNING id"), [("1",)])
+        make(c, "CREATE TABLE work AS SELECT ctid AS place FROM note WHERE id = 2")
+        t = s.on(2)
+        for _ in range(2):  # before and after this session has read a ctid itself
+            for statement in (f"DELETE FROM note WHERE ctid = '{tid}'",
+                              f"DELETE FROM note WHERE ctid::text = '{tid}'",
+                              f"SELECT * FROM note WHERE ctid > '{tid}'",
+                              "WITH d AS (DELETE FROM note WHERE ctid IN (TABLE work)) SELECT 1"):
+                fails("55000", t.run, statement)
+            t.run(read % 2)
+        t.run("INSERT INTO note VALUES (4)")
+        (tid,), = t.run("BEGIN;" + read % 2)
+        t.run(f"DELETE FROM note WHERE ctid = '{tid}'; COMMIT")
+    equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("3", None), ("4", "t")])
+    c.execute(1, "DROP TABLE note, work; DROP FUNCTION see")
+
+
+@test
+def batches_of_pages_stay_on_one_node(c):
+    prepare_for_tuple_ids(c)
+    batch = "SELECT id FROM item WHERE ctid >= format('(%%s,0)', %d)::tid AND ctid < '(%d,0)'"
+    first, other = REPLICAS[:2]
+    fails("0A000", c.execute, HERE, batch % (0, 1))
+    equal(len(c.execute(first, batch % (0, 1)) + c.execute(first, batch % (1, 999))), ROWS)
+    fails("55000", c.execute, other, batch % (1, 999))
+    poll("a new series", lambda: c.execute(other, batch % (0, 999)))
+    c.execute(other, batch % (1, 999))
+    fails("55000", c.execute, first, batch % (1, 999))
 
 
 @test
 def a_change_by_tuple_id_spares_the_identical_rows(c):
-    prepare(c)
+    prepare_for_tuple_ids(c)
     make(c, "CREATE TABLE twin (n int); SELECT nodedb.place_table('twin', 2)",
          "INSERT INTO twin SELECT 1 FROM generate_series(1, 6)")
     with Sessions(c) as s:
@@ -364,7 +388,7 @@ def a_change_by_tuple_id_spares_the_identical_rows(c):
 
 @test
 def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
-    prepare(c)
+    prepare_for_tuple_ids(c)
     with Sessions(c) as s:
         t = s.on(HERE)
         for row in "1000", "1001":
@@ -390,7 +414,7 @@ def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
 @test
 def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
     """A table editor reads the ctids once, and saves each row in its own transaction."""
-    prepare(c)
+    prepare_for_tuple_ids(c)
     read = "SELECT ctid, id FROM item WHERE id <= 5 ORDER BY id"
     with Sessions(c) as s:
         t = s.on(HERE)
@@ -421,7 +445,6 @@ def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
             fails("55000", t.run, f"EXECUTE save('{tid}')")
         (tid, _), *_ = t.run(read)
         equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'::varchar::tid"), [("1",)])
-        t.run("SELECT FROM item WHERE ctid >= format('(%s,0)', 0)::tid")
         fails("55000", t.run, f"DELETE FROM item WHERE ctid::text = '{tid}'")
         (tid, _), *_ = t.run(read)
         equal(t.run(f"SELECT id FROM item WHERE ctid::text = '{tid}'"), [("1",)])

@@ -611,7 +611,7 @@ def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
             session.execute("BEGIN; INSERT INTO h VALUES (2, 'b', repeat('x', 5000))")
             write(origin, updater + "UPDATE h SET filler = repeat('y', 2000)")
             c.wait_caught_up()
-        return [c.value(i, "SELECT ctid >= '(1,0)' FROM h") for i in c]
+        return [c.value(i, "SELECT ctid::text !~ '^.0,' FROM h") for i in c]
 
     write(1, "INSERT INTO h VALUES (1, 'a'); UPDATE h SET filler = ''; UPDATE h SET id = 2")
     equal(unverified(c, "h_"), [[], [], []])

@@ -16,11 +16,13 @@
  * 4. A refused statement that only shows ctids ends the session, so that a pool replaces it. One that
  *    brings a ctid does not, because a client might repeat it on its next connection.
  * 5. A tuple ID that no row can have is a *page bound*. Batches between such bounds must all read the
- *    same sources, and a statement with the bound (0,0) begins a new series.
+ *    same sources, and a statement with the bound (0,0) begins a new series. A sharded or remote
+ *    table has no size here, so its batches would end too early and are refused.
  * 6. The shards of a table have the same ctids. A statement that reads several of them must name
  *    tableoid too, and so be written for partitions, or else be known to be safe (tid_flow.h).
- * 7. A session that has been shown no ctid of a table has its value from another connection, which a
- *    load balancer may have sent to another node. It may not look up rows by that value.
+ * 7. A pool can take a ctid or a series of batches to another session. Unless its transaction has
+ *    been shown the table's ctids, a statement may bring one only while clients have used no other
+ *    source (tid_marks.h).
  */
 #include "read_internal.h"
 
@@ -30,7 +32,10 @@
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
+#include "state/member/databases.h"
+#include "state/replica/tid_marks.h"
 #include "util/hash_partitions.h"
+#include "util/relation_name.h"
 
 #include "access/htup_details.h"
 #include "access/sysattr.h"
@@ -39,6 +44,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_type.h"
+#include "common/hashfn.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "nodes/nodeFuncs.h"
@@ -74,11 +80,10 @@ typedef struct ProvisionalTid
 	LocalTransactionId read_in; /* the last transaction that has read it, from any row */
 } ProvisionalTid;
 
-/* A table with all its partitions. It has one entry for ctids and one for page bounds. */
+/* A table with all its partitions. */
 typedef struct ShownTable
 {
 	Oid root;
-	bool is_for_bounds;
 	bool has_expired; /* invariant 1 */
 	List *sources;
 	LocalTransactionId shown_in; /* the last transaction that has read its ctids */
@@ -138,7 +143,7 @@ static List *list_named_roots(const PlannedStmt *plan)
 
 static void add_known_tid(TidUse *use, ItemPointer tid)
 {
-	if (tid_is_page_bound(tid))
+	if (tid->ip_posid < FirstOffsetNumber || tid->ip_posid > MaxHeapTuplesPerPage)
 		use->brings_bounds = true;
 	else
 		use->known_tids = lappend(use->known_tids, tid);
@@ -276,7 +281,7 @@ static bool differ(const TidSource *a, const TidSource *b)
 
 /* ---- the session's tables ---- */
 
-static ShownTable *find_shown_table(Oid root, bool is_for_bounds)
+static ShownTable *find_shown_table(Oid root)
 {
 	ListCell *cell;
 
@@ -284,7 +289,7 @@ static ShownTable *find_shown_table(Oid root, bool is_for_bounds)
 	{
 		ShownTable *table = lfirst(cell);
 
-		if (table->root == root && table->is_for_bounds == is_for_bounds)
+		if (table->root == root)
 			return table;
 	}
 	return NULL;
@@ -321,16 +326,6 @@ static void forget_dropped_tables(void)
 	}
 }
 
-static void forget_bounds(Oid root)
-{
-	ShownTable *table = find_shown_table(root, true);
-
-	if (table == NULL)
-		return;
-	shown_tables = list_delete_ptr(shown_tables, table);
-	free_table(table);
-}
-
 /* A split replaces a shard by new ones. */
 static bool has_lost_shard(const ShownTable *table)
 {
@@ -349,10 +344,10 @@ static void compare_source(ShownTable *table, const TidSource *source)
 	table->has_expired |= shown != NULL ? differ(shown, source) : has_lost_shard(table);
 }
 
-static ShownTable *remember_source(const TidSource *source, bool is_for_bounds)
+static ShownTable *remember_source(const TidSource *source)
 {
 	Oid root = root_of(source->relid);
-	ShownTable *table = find_shown_table(root, is_for_bounds);
+	ShownTable *table = find_shown_table(root);
 	MemoryContext caller;
 	TidSource *shown;
 
@@ -367,7 +362,7 @@ static ShownTable *remember_source(const TidSource *source, bool is_for_bounds)
 	if (table == NULL)
 	{
 		table = palloc(sizeof(ShownTable));
-		*table = (ShownTable){.root = root, .is_for_bounds = is_for_bounds};
+		*table = (ShownTable){.root = root};
 		shown_tables = lappend(shown_tables, table);
 	}
 	shown = find_source(table->sources, source->relid);
@@ -452,8 +447,7 @@ static TupleTableSlot *run_and_note_row(PlanState *node)
 	foreach (cell, shown_tables)
 	{
 		ShownTable *table = lfirst(cell);
-		const TidSource *source =
-			table->is_for_bounds ? NULL : find_source(table->sources, row->tts_tableOid);
+		const TidSource *source = find_source(table->sources, row->tts_tableOid);
 
 		if (source != NULL)
 			note_row(table, source, row, is_new);
@@ -498,7 +492,7 @@ static void refuse(const ShownTable *table, bool ends_session, const char *detai
 
 static void check_shown_source(const TidSource *source, const TidUse *use)
 {
-	ShownTable *table = find_shown_table(root_of(source->relid), false);
+	ShownTable *table = find_shown_table(root_of(source->relid));
 
 	if (table == NULL)
 		return;
@@ -511,31 +505,78 @@ static void check_shown_source(const TidSource *source, const TidUse *use)
 			   "Read each ctid in the transaction that uses it, or identify the rows by a key.");
 }
 
-/* A computed bound cannot be recognized as (0,0), so only a new session can start again. */
-static void check_batch_source(const TidSource *source, const TidUse *use)
-{
-	ShownTable *table = find_shown_table(root_of(source->relid), true);
+/* ---- other sessions (invariant 7) ---- */
 
-	if (table == NULL)
-		return;
-	compare_source(table, source);
-	if (table->has_expired)
-		refuse(table, !use->brings_bounds, MOVED_DETAIL,
-			   "Start again at (0,0), or identify the rows by a key.");
+static TidMark *make_mark(const TidSource *source, bool is_for_bounds, bool replaces)
+{
+	const char *subject = psprintf("%u %u %d %s", databases_current_id(), source->group,
+								   is_for_bounds, relation_qualified_name(root_of(source->relid)));
+	TidMark *mark = palloc(sizeof(TidMark));
+	uint64 process = (uint64) source->node << 32 | source->incarnation;
+
+	*mark = (TidMark){string_hash(subject, MAXPGPATH), hash_combine64(process, source->arrival),
+					  replaces};
+	return mark;
+}
+
+/* A source that is not known has only provisional ctids. */
+static void mark_sources(const TidUse *use, bool is_for_bounds)
+{
+	List *marks = NIL;
+	const ListCell *cell;
+
+	foreach (cell, use->sources)
+		if (((const TidSource *) lfirst(cell))->node != 0)
+			marks = lappend(marks, make_mark(lfirst(cell), is_for_bounds,
+											 is_for_bounds && use->brings_first_bound));
+	tid_marks_set(marks);
+}
+
+/* A trigger has the ctids of its rows without a query. */
+static void check_other_sources(const TidSource *source)
+{
+	const ShownTable *table = find_shown_table(root_of(source->relid));
+
+	if ((table == NULL || table->shown_in != pg_lxid(MyProc)) &&
+		DatumGetInt32(pg_trigger_depth(NULL)) == 0 &&
+		tid_marks_conflict(make_mark(source, false, false)))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("a ctid of table \"%s\" may come from another node",
+						get_rel_name(root_of(source->relid))),
+				 errdetail("Each node has its own ctids, and clients have read them on several "
+						   "nodes within the last day."),
+				 errhint("Select the ctid in the transaction that uses it, or identify the rows by "
+						 "a key.")));
 }
 
 static void check_bounds(const TidUse *use)
 {
-	ListCell *cell;
+	const ListCell *cell;
 
-	foreach (cell, use->roots)
-		if (use->brings_first_bound)
-			forget_bounds(lfirst_oid(cell));
 	foreach (cell, use->sources)
-		check_batch_source(lfirst(cell), use);
-	foreach (cell, use->sources)
-		(void) remember_source(lfirst(cell), true);
+	{
+		const TidSource *source = lfirst(cell);
+
+		if (replicas_group_is_remote(source->group))
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot select pages of remote table \"%s\"", get_rel_name(source->relid)),
+				 errdetail("This node does not store the table, and reports its size as 0."),
+				 errhint("Use a node that holds the table, or batches by a key.")));
+		if (tid_marks_conflict(make_mark(source, true, use->brings_first_bound)))
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("other pages of table \"%s\" were selected on another node",
+							get_rel_name(source->relid)),
+					 errdetail("Each node has its own pages, so the batches would skip or repeat "
+							   "rows."),
+					 errhint("Start again at (0,0), and run all batches on one node.")));
+	}
 }
+
+/* ---- the start of a statement ---- */
 
 static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 {
@@ -548,7 +589,7 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 	foreach (cell, use->sources)
 	{
 		const TidSource *source = lfirst(cell);
-		ShownTable *table = remember_source(source, false);
+		ShownTable *table = remember_source(source);
 
 		if (use->known_tids == NIL && !use->brings_unknown && !writes)
 			table->fresh_in = pg_lxid(MyProc);
@@ -562,12 +603,12 @@ static void remember_shown_tids(TidUse *use, const PlannedStmt *plan)
 }
 
 /* Invariant 6. The privileges of a plan list every use of a column, also in views and functions. */
-static void check_shards(const TidUse *use, const QueryDesc *query)
+static void check_shards(const TidUse *use, const PlannedStmt *plan, bool is_safe)
 {
 	const ListCell *cell;
 	const ListCell *source;
 
-	foreach (cell, pg_plan_rights(query->plannedstmt))
+	foreach (cell, pg_plan_rights(plan))
 	{
 		const pg_wanted_rights *table = lfirst(cell);
 		int shard_count = 0;
@@ -577,7 +618,7 @@ static void check_shards(const TidUse *use, const QueryDesc *query)
 			continue;
 		foreach (source, use->sources)
 			shard_count += root_of(((const TidSource *) lfirst(source))->relid) == table->relid;
-		if (shard_count > 1 && !tid_flow_is_safe_across_shards(query->plannedstmt, query->params))
+		if (shard_count > 1 && !is_safe)
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
@@ -586,22 +627,6 @@ static void check_shards(const TidUse *use, const QueryDesc *query)
 							   "of different shards."),
 					 errhint("Use the pair (tableoid, ctid), or identify the rows by a key.")));
 	}
-}
-
-/* Invariant 7. A trigger has the ctids of its rows without a query. */
-static void check_origin(const TidSource *source)
-{
-	Oid root = root_of(source->relid);
-
-	if (find_shown_table(root, false) == NULL && nodedb_scope == SCOPE_SERVER &&
-		nodedb_shared->n_members > 1 && DatumGetInt32(pg_trigger_depth(NULL)) == 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this session has not read a ctid of table \"%s\"", get_rel_name(root)),
-				 errdetail("Each node has its own ctids, so one from another connection can belong "
-						   "to another row."),
-				 errhint("Select the ctid in the session that uses it, or identify the row by a "
-						 "key.")));
 }
 
 void read_tids_started(QueryDesc *query)
@@ -616,7 +641,7 @@ void read_tids_started(QueryDesc *query)
 		return;
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
-	check_shards(&use, query);
+	check_shards(&use, plan, flow.is_safe_across_shards);
 	foreach (cell, flow.known)
 		add_known_tid(&use, lfirst(cell));
 	use.brings_unknown = flow.converts || (flow.brings_unknown && flow.matches);
@@ -624,16 +649,21 @@ void read_tids_started(QueryDesc *query)
 	use.only_shows = flow.shows && !brings_tids;
 	if (!flow.shows && !flow.converts && !brings_tids && !use.brings_bounds)
 		return;
-	foreach (cell, use.sources)
-		if (flow.matches &&
-			(use.known_tids != NIL || (flow.brings_unknown && query->operation != CMD_SELECT)))
-			check_origin(lfirst(cell));
 	identify_sources(use.sources);
 	foreach (cell, use.sources)
 		if (flow.shows || flow.converts || brings_tids)
 			check_shown_source(lfirst(cell), &use);
-	if (use.brings_bounds || flow.brings_unknown)
+	foreach (cell, use.sources)
+		if (flow.converts || brings_tids)
+			check_other_sources(lfirst(cell));
+	if (use.brings_bounds)
+	{
 		check_bounds(&use);
-	if (flow.shows)
-		remember_shown_tids(&use, plan);
+		mark_sources(&use, true);
+		check_bounds(&use); /* Two nodes may have marked at once. */
+	}
+	if (!flow.shows)
+		return;
+	remember_shown_tids(&use, plan);
+	mark_sources(&use, false);
 }

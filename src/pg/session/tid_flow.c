@@ -143,9 +143,6 @@ static bool depends_on_rows(Node *node, void *context)
 /* Whether an expression that takes tuple IDs never treats them as the identities of rows. */
 static bool only_passes_tids(Node *node, const Examination *exam)
 {
-	if (is_order_test(node))
-		return !depends_on_rows(linitial(((OpExpr *) node)->args), NULL) ||
-			   !depends_on_rows(lsecond(((OpExpr *) node)->args), NULL);
 	if (IsA(node, Aggref))
 		return ((Aggref *) node)->aggdistinct == NIL && (is_tid(node) || is_test_or_count(node));
 	return IsA(node, NullTest) || (IsA(node, CoerceViaIO) && node == exam->result);
@@ -366,6 +363,15 @@ static bool add_input(TidFlow *flow, const Node *input, ParamListInfo parameters
 	return true;
 }
 
+/* Computes a value such as format('(%s,0)', page)::tid, as the planner does for its estimates. */
+static Node *estimate(Node *input, ParamListInfo parameters)
+{
+	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = parameters};
+	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
+
+	return depends_on_rows(input, NULL) ? input : estimate_expression_value(&root, input);
+}
+
 TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 {
 	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
@@ -376,32 +382,14 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 					.matches = (flags & FLOW_MATCHES) != 0};
 	const ListCell *cell;
 
-	for_each_from(cell, examined, 1) flow.brings_unknown |=
-		!add_input(&flow, lfirst(cell), parameters);
-	return flow;
-}
-
-/* A bound such as format('(%s,0)', page)::tid is computed here, as the planner would estimate it. */
-bool tid_flow_is_safe_across_shards(const PlannedStmt *plan, ParamListInfo parameters)
-{
-	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
-	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
-	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = parameters};
-	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
-	TidFlow flow = {0};
-	const ListCell *cell;
-
-	if ((flags & FLOW_COMPARES) != 0)
-		return (flags & (FLOW_WITHIN_SHARD | FLOW_CONVERTS)) == FLOW_WITHIN_SHARD &&
-			   list_length(examined) == 1;
+	flow.is_safe_across_shards =
+		list_length(examined) == 1 &&
+		((flags & FLOW_COMPARES) == 0 ||
+		 (flags & (FLOW_WITHIN_SHARD | FLOW_CONVERTS)) == FLOW_WITHIN_SHARD);
 	for_each_from(cell, examined, 1)
 	{
-		if (depends_on_rows(lfirst(cell), NULL) ||
-			!add_input(&flow, estimate_expression_value(&root, lfirst(cell)), parameters))
-			return false;
+		flow.brings_unknown |= !add_input(&flow, lfirst(cell), parameters) &&
+							   !add_input(&flow, estimate(lfirst(cell), parameters), parameters);
 	}
-	foreach (cell, flow.known)
-		if (!tid_is_page_bound(lfirst(cell)))
-			return false;
-	return true;
+	return flow;
 }

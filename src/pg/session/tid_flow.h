@@ -13,7 +13,6 @@
 
 #include "postgres.h"
 
-#include "access/htup_details.h"
 #include "nodes/params.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
@@ -25,6 +24,8 @@ typedef struct TidFlow
 	bool matches;		 /* it tests tuple IDs other than by order */
 	List *known;		 /* the ItemPointers that it is given as constants and parameters */
 	bool brings_unknown; /* it may get other tuple IDs, for example from a table */
+	/* It only shows ctids, or compares them within one shard (tid_match.h). */
+	bool is_safe_across_shards;
 } TidFlow;
 
 /* Call this before the planner changes the query. Returns NIL if the query names no ctid. */
@@ -33,16 +34,5 @@ extern List *tid_flow_examine(Query *query);
 extern void tid_flow_attach(PlannedStmt *plan, List *examined);
 /* The flow of one execution of a plan that names a ctid. */
 extern TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters);
-/*
- * Whether that execution is known not to confuse rows of different shards that have the same ctid. It
- * may show ctids, compare them with page bounds, or compare them within one shard (tid_match.h).
- */
-extern bool tid_flow_is_safe_across_shards(const PlannedStmt *plan, ParamListInfo parameters);
-
-/* No row can have such a tuple ID. */
-static inline bool tid_is_page_bound(const ItemPointerData *tid)
-{
-	return tid->ip_posid < FirstOffsetNumber || tid->ip_posid > MaxHeapTuplesPerPage;
-}
 
 #endif
