@@ -124,7 +124,7 @@ def what_cannot_be_is_refused(c):
 def failure_on_one_node_is_named_and_undone(c):
 	"""An index of that name is there already on node 3, on another table."""
 	c.execute(3, "SET nodedb.replicate_ddl = off; CREATE TABLE mine (a int) USING heap; CREATE INDEX t_taken ON mine (a)")
-	error = fails("55000", c.execute, 1, "CREATE INDEX CONCURRENTLY t_taken ON t (b)")
+	error = fails("42P07", c.execute, 1, "CREATE INDEX CONCURRENTLY t_taken ON t (b)")
 	equal("node3" in error.detail, True, str(error))
 	poll("no rows are left", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds") == "0", SECONDS)
 	for i in (1, 2):

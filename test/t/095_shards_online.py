@@ -609,7 +609,7 @@ def node_that_cannot_is_named(c):
 	c.execute(3, "ALTER SYSTEM SET temp_file_limit = '100kB'")
 	c.execute(3, "SELECT pg_reload_conf()")
 	try:
-		error = fails("55000", c.execute, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)")
+		error = fails("53400", c.execute, 1, "SELECT nodedb.create_distributed_table('main', 'id', 4)")
 		equal("node3" in error.detail and "temp_file_limit" in error.detail, True, str(error))
 	finally:
 		c.execute(3, "ALTER SYSTEM RESET temp_file_limit")

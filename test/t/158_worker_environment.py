@@ -5,7 +5,7 @@ import itertools
 import os
 import subprocess
 
-from harness import equal, fails, fixture, long_test, main, needs, setup, test
+from harness import equal, fails, fixture, long_test, main, needs, poll, setup, test
 import postgres
 import pq
 import replicas
@@ -187,6 +187,25 @@ ACT_FOR_SESSION = {"branch": branch, "index builder": index_builder, "shard buil
 def workers_have_the_identity_and_settings_of_their_session(c):
     for check in ACT_FOR_SESSION.values():
         check(c)
+
+
+@test
+def builders_report_the_limits_of_their_session(c):
+    c.execute(1, "CREATE TABLE big (id int PRIMARY KEY, note text)")
+    c.execute(1, "INSERT INTO big SELECT n, md5(n::text) FROM generate_series(1, 30000) n")
+    build = "CREATE INDEX CONCURRENTLY ON big (note)"
+    with c.connect(1) as session:
+        session.execute("SET temp_file_limit = 0; SET maintenance_work_mem = '1MB';"
+                        " SET work_mem = 64")
+        fails("53400", session.execute, build)
+        fails("53400", session.execute, "SELECT nodedb.create_distributed_table('big', 'id', 2)")
+    c.execute(1, "CREATE TABLE busy (id int PRIMARY KEY)")
+    with c.connect(1) as session, c.connect(2) as writer:
+        writer.execute("BEGIN; INSERT INTO busy VALUES (1)")
+        session.execute("SET lock_timeout = '500ms'")
+        fails("55P03", session.execute, "CREATE INDEX CONCURRENTLY ON busy (id)")
+    poll("the index to be dropped",
+         lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds") == "0")
 
 
 @test

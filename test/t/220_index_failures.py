@@ -865,7 +865,7 @@ def reindex_concurrently_admits_writes_on_all_nodes(c):
 def reindex_concurrently_fails_and_meets_a_late_node(c):
     make(c, SCALED % "$1", "CREATE TABLE late AS SELECT generate_series(1, 3) AS n",
          "CREATE UNIQUE INDEX late_key ON late (scaled(n))", SCALED % "0")
-    fails("55000", c.execute, 1, "REINDEX TABLE CONCURRENTLY late")
+    fails("23505", c.execute, 1, "REINDEX TABLE CONCURRENTLY late")
     c.wait_caught_up()
     for node in c:
         equal(c.value(node, "SELECT string_agg(indexname, ' ') FROM pg_indexes"

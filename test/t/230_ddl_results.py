@@ -360,7 +360,7 @@ def a_concurrent_build_gets_the_sessions_settings(c):
     c.wait_ready()
     for table in ("whole", "split", "late"):
         index_finds(c, table, "context(day) = '%s'" % KEY, SESSION)
-    fails("55000", migrate, c, "CREATE INDEX CONCURRENTLY ON whole ((id / (tenant() - 7)))")
+    fails("22012", migrate, c, "CREATE INDEX CONCURRENTLY ON whole ((id / (tenant() - 7)))")
     everywhere(c, "SELECT count(*) FROM nodedb.index_builds", "0")
 
 

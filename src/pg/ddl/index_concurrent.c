@@ -136,6 +136,7 @@ typedef struct Build
 	MemoryContext context;
 	int64 open;	  /* nodes that are not done */
 	char *failed; /* "node: reason"; NULL: none */
+	int code;	  /* in a builder, the SQLSTATE of `failed` */
 	bool gone;	  /* the rows have been removed, or are unwanted */
 	WaitHeadway headway;
 	bool is_cleaning_up; /* after an error */
@@ -478,7 +479,7 @@ static void wait_for_all(Build *b)
 	} while (b->open > 0 && b->failed == NULL && !b->gone);
 	if (b->failed != NULL)
 		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				(errcode(worker_session_take_sqlstate(b->failed)),
 				 errmsg("index \"%s\" could not be built on every node", b->name),
 				 errdetail("Node %s", b->failed),
 				 b->conclude != NULL
@@ -1163,7 +1164,8 @@ static void try_build(Build *b)
 		FlushErrorState();
 		AbortCurrentTransaction();
 		MemoryContextSwitchTo(b->context);
-		b->failed = pstrdup(error->message);
+		b->failed = worker_session_failure(error);
+		b->code = error->sqlerrcode;
 	}
 	PG_END_TRY();
 	worker_session_forget();
@@ -1206,7 +1208,9 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 		}
 		if (!claim_settings(&b))
 			break;
-		for (int tries = 0; tries == 0 || (b.failed != NULL && tries < TRIES); tries++)
+		for (int tries = 0;
+			 tries == 0 || (b.failed != NULL && tries < TRIES && !WORKER_SESSION_HIT_LIMIT(b.code));
+			 tries++)
 			try_build(&b);
 		in_own_transaction(note_end, &b);
 	}

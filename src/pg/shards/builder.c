@@ -335,10 +335,12 @@ try_build(const ShardsJob *job, MemoryContext context, bool last)
 		AbortCurrentTransaction();
 		forget_files();
 		MemoryContextSwitchTo(context);
+		error->message = worker_session_failure(error);
+		done = last || WORKER_SESSION_HIT_LIMIT(error->sqlerrcode);
 		SpinLockAcquire(&shards_shared->lock);
-		done = shards_shared->unwanted || last || shards_shared->phase == SHARDS_DONE;
 		if (shards_shared->phase != SHARDS_DONE)
-			shards_shared->phase = last ? SHARDS_FAILED : SHARDS_STARTING;
+			shards_shared->phase = done ? SHARDS_FAILED : SHARDS_STARTING;
+		done = done || shards_shared->unwanted || shards_shared->phase == SHARDS_DONE;
 		strlcpy(shards_shared->message, error->message, sizeof(shards_shared->message));
 		shards_shared->relid = InvalidOid;
 		SpinLockRelease(&shards_shared->lock);

@@ -191,7 +191,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 		announced = w->rows > 0;
 		if (w->failed != NULL)
 			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					(errcode(worker_session_take_sqlstate(w->failed)),
 					 errmsg("table \"%s\" could not be prepared on every node", w->job.table),
 					 errdetail("Node %s", w->failed),
 					 errhint("Nothing has been changed. Check that node's server log, and try again.")));

@@ -93,7 +93,26 @@ const char *worker_session_describe(bool with_custom_settings)
 	return out.data;
 }
 
+int worker_session_take_sqlstate(char *failure)
+{
+	char *at = strstr(failure, ": SQLSTATE ");
+	char code[6] = {0};
+	int end;
+
+	if (at == NULL || sscanf(at, ": SQLSTATE %5s%n", code, &end) != 1)
+		return ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
+	memmove(at, at + end, strlen(at + end) + 1);
+	return MAKE_SQLSTATE(code[0], code[1], code[2], code[3], code[4]);
+}
+
 /* ---- the worker ---- */
+
+char *worker_session_failure(const ErrorData *error)
+{
+	if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)
+		return error->message; /* the client's own statement was not canceled */
+	return psprintf("SQLSTATE %s: %s", unpack_sql_state(error->sqlerrcode), error->message);
+}
 
 static char *get_item(const char **at)
 {

@@ -36,4 +36,12 @@ extern void worker_session_adopt(const char *session);
 /* Return to the worker's own identity and settings. */
 extern void worker_session_forget(void);
 
+/* Has the work exceeded one of the session's limits? Then it must not be retried. */
+#define WORKER_SESSION_HIT_LIMIT(code)                                                             \
+	((code) == ERRCODE_LOCK_NOT_AVAILABLE || (code) == ERRCODE_CONFIGURATION_LIMIT_EXCEEDED)
+/* Describe an error for the session, with its SQLSTATE. */
+extern char *worker_session_failure(const ErrorData *error);
+/* Remove the SQLSTATE from "node: description", and return it. The default is 55000. */
+extern int worker_session_take_sqlstate(char *failure);
+
 #endif
