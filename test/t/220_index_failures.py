@@ -655,6 +655,31 @@ def online_sharding_and_a_repair_watch_the_keys(c):
     make(c, "DROP TABLE m, o")
 
 
+@long_test
+def a_repair_and_online_sharding_use_the_search_path_of_the_build(c):
+    """app.abs() must not take the place of the built-in function."""
+    path = "SET search_path = public, app; SET enable_seqscan = off; SET jit = off;"
+    function = "CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT %s';"
+    c.execute(1, "CREATE SCHEMA app;" + path + function % ("app.abs", "0")
+              + function % ("app.inner_key", "abs($1) + 1")
+              + function % ("outer_key", "inner_key($1)")
+              + "CREATE TABLE pathed (id int PRIMARY KEY); CREATE INDEX ON pathed (outer_key(id));"
+              "INSERT INTO pathed SELECT generate_series(1, 20)")
+    c.wait_caught_up()
+    before = total(c)
+    behind_its_back(c, FAILING, "pathed", path + "DELETE FROM pathed WHERE id = 1")
+    c.execute(1, "SELECT nodedb.compare_tables()")
+    wait_repaired(c, FAILING, "pathed")
+    lookup = path + "SELECT id FROM pathed WHERE outer_key(id) = 2"
+    equal(c.value(FAILING, lookup), "1")
+    with Session(c, 1, path, "SET nodedb.shard_online_size = 0") as session:
+        session.execute("SELECT nodedb.create_distributed_table('pathed', 'id', shards => 2)")
+    c.wait_caught_up()
+    equal([c.value(node, lookup) for node in c], ["1"] * 3)
+    equal(total(c), before)
+    make(c, "DROP TABLE pathed")
+
+
 @test
 def offline_sharding_compares_the_keys(c):
     shard = "SELECT nodedb.create_distributed_table('k', 'id', shards => 2)"

@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
 """Bulk appliers, parallel appliers, moves and remote scans cope with an index that fails."""
+import re
+
 from harness import equal, fails, long_program, main, poll, same_everywhere, setup, test
 import replicas
 from scenario import SECONDS, Session, local, make, metric, release, stop_applier, stopped
@@ -240,6 +242,37 @@ def a_move_uses_the_settings_of_the_build(c):
                                " SELECT count(*) FROM there WHERE shifted(n) = 101"), "1")
         assert "there_sum may have other keys" in c.value(joining, "SELECT nodedb.status()")
         assert "there_sum is set aside" not in c.log(joining)
+
+
+@test
+def a_move_uses_the_search_path_of_the_build(c):
+    """app.abs() must not take the place of the built-in function."""
+    create(c, "pathed")
+    source, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    path = "SET search_path = public, app; SET enable_seqscan = off; SET jit = off;"
+    lookup = path + "SELECT count(*) FROM pathed WHERE outer_key(n) = 2"
+    function = "CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT %s';"
+    c.execute(source, "CREATE SCHEMA app;" + path + function % ("app.abs", "0")
+              + function % ("app.inner_key", "abs($1) + 1")
+              + function % ("outer_key", "inner_key($1)")
+              + "CREATE INDEX pathed_key ON pathed (outer_key(n));"
+              "ALTER TABLE pathed ADD EXCLUDE (outer_key(id) WITH =) DEFERRABLE;"
+              "INSERT INTO pathed VALUES (1, 1)")
+    c.wait_caught_up()
+    replicas.move(c, GROUP, source, target)
+    equal(c.value(target, lookup), "1")
+    for node in (source, target):
+        assert not re.search("inner_key.* does not exist", c.log(node))
+
+    # No path helps now. The old replica is dropped, and the new one sets the indexes aside.
+    make(c, "ALTER FUNCTION app.inner_key RENAME TO hidden")
+    replicas.move(c, GROUP, target, source)
+    assert "index public.pathed_key is set aside" in c.log(source)
+    poll("the drop", lambda: replicas.stored_bytes(c, target, "pathed") == 0, SECONDS)
+    make(c, "ALTER FUNCTION app.hidden RENAME TO inner_key")
+    poll("the rebuild", lambda: not c.execute(source, "TABLE nodedb.set_aside_indexes"), 60)
+    equal(c.value(source, lookup), "1")
+    make(c, "DROP TABLE pathed")
 
 
 @test

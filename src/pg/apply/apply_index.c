@@ -121,8 +121,6 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 	ApplyTable *table = index->table;
 	Evaluation evaluation = {.guc_level = NewGUCNestLevel()};
 	bool has_keys = is_check || is_old_row(table);
-	/* With the writer's search path, a check would only repeat what the origin has computed. */
-	bool is_like_rebuild = is_check && !is_old_row(table);
 	Oid owner = table->rel->rd_rel->relowner;
 
 	if (index->notes == NULL && index_values_call_user_code(index->rel))
@@ -132,11 +130,12 @@ static Evaluation begin_evaluation(ApplyIndex *index, bool is_check)
 		index->notes = index_notes_read(index->rel);
 		MemoryContextSwitchTo(caller);
 	}
-	if (is_like_rebuild)
+	/* An old row has no writer. With the writer's search path, a check would repeat the origin. */
+	if (has_keys)
 		evaluation.caller = rights_of_role(owner, GetConfigOptionResetString("search_path"));
 	if (index->notes != NULL)
 		index_notes_use_settings(index->notes, owner);
-	if (!is_like_rebuild)
+	if (!has_keys)
 		evaluation.caller = apply_as_writer(table->rel);
 	evaluation.is_watched =
 		index->notes != NULL && index->notes->key_state == KEYS_TRUSTED && has_keys;
@@ -452,6 +451,7 @@ static bool note_error(void *arg, const ErrorData *error)
 {
 	Insertion *insertion = arg;
 
+	(void) index_notes_end_watch();
 	insertion->index->info->ii_AmCache = NULL;
 	insertion->sqlerrcode = error->sqlerrcode;
 	insertion->message = pstrdup(error->message);
@@ -547,12 +547,6 @@ static void evaluate_under_watch(void *arg)
 	MemoryContextSwitchTo(caller);
 }
 
-static bool end_check(void *insertion, const ErrorData *error)
-{
-	(void) index_notes_end_watch();
-	return note_error(insertion, error);
-}
-
 /* Reports each index whose functions use more than the row, or fail without the origin's session. */
 static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *sent)
 {
@@ -573,7 +567,7 @@ static void check_keys(ApplyTable *table, TupleTableSlot *slot, const NdReader *
 		}
 		index->is_prepared &= index->is_checked;
 		apply_index_use(INDEX_USE_INSERT, table->rel, index->rel);
-		index->is_checked = subtransaction_try(evaluate_under_watch, end_check, &insertion);
+		index->is_checked = subtransaction_try(evaluate_under_watch, note_error, &insertion);
 		if (index->is_checked)
 			continue;
 		index_notes_report(index->rel);

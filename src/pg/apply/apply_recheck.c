@@ -17,6 +17,8 @@
 #include "apply_internal.h"
 
 #include "state/applier/aside_list.h"
+#include "state/applier/index_notes.h"
+#include "state/replica/held_rows.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"
@@ -81,7 +83,7 @@ typedef struct RecheckRun
 static void recheck_rows(void *arg)
 {
 	const RecheckRun *run = arg;
-	Rights		as = apply_as_writer(run->rel);
+	Rights		as = OidIsValid(held_rows_loading) ? index_notes_become_owner(run->rel, run->index) : apply_as_writer(run->rel);
 	IndexInfo  *info = BuildIndexInfo(run->index);
 	EState	   *estate = CreateExecutorState();
 	TupleTableSlot *slot = table_slot_create(run->rel, NULL);

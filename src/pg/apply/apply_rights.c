@@ -3,7 +3,8 @@
  * predicates.
  *
  * The origin sends their values (apply_index.c), so this concerns only origins before version 0.7,
- * indexes that the origin lacks, moves, repairs, and rows that an exclusion constraint finds.
+ * indexes that the origin lacks, and rows that an exclusion constraint finds. Moves and repairs
+ * evaluate them as a rebuild does (index_notes.h).
  *
  * PostgreSQL evaluates them as the role that writes the row, with that session's search path, and
  * they may call functions that use unqualified names. The write set therefore contains the role and

@@ -66,23 +66,10 @@ static bool skip_scan(Relation table, Relation index)
 	return true;
 }
 
-/*
- * Functions of the index get the settings of its last build (index_notes.h). They also find the
- * objects that they would in a REINDEX of a new session.
- */
-static Rights become_owner(Relation table, Relation index)
-{
-	Rights caller =
-		rights_of_role(table->rd_rel->relowner, GetConfigOptionResetString("search_path"));
-
-	index_notes_use_settings(index_notes_read(index), table->rd_rel->relowner);
-	return caller;
-}
-
 static void replace_file(Relation table, Relation index, IndexMark mark)
 {
 	ReindexParams params = {0};
-	Rights caller = become_owner(table, index);
+	Rights caller = index_notes_become_owner(table, index);
 	Oid oid = RelationGetRelid(index);
 
 	index_notes_keep(index);
@@ -150,7 +137,7 @@ static TransactionId add_rows(const AsideIndex *listed)
 	background_begin();
 	table = table_open(listed->table, ShareUpdateExclusiveLock);
 	index = index_open(listed->index, AccessShareLock);
-	caller = become_owner(table, index);
+	caller = index_notes_become_owner(table, index);
 	xmin = GetActiveSnapshot()->xmin;
 	validate_index(listed->table, listed->index, GetActiveSnapshot());
 	rights_back(&caller);

@@ -258,7 +258,6 @@ static bool fetch_once(void *ctx, StringInfo buf)
 
 static void store_rows(const TableLoad *load, StringInfo rows)
 {
-	const char *path = moves__index_path(load->task, load->relid);
 	ApplyBody *body = apply_begin(load->tables);
 	StringInfo head = makeStringInfo();
 	int start = moves__begin_record(head, 'R');
@@ -267,10 +266,6 @@ static void store_rows(const TableLoad *load, StringInfo rows)
 	moves__put_bytes(head, load->schema, strlen(load->schema));
 	moves__put_bytes(head, load->name, strlen(load->name));
 	moves__put_varint(head, load->column_count);
-	moves__end_record(head, start);
-	/* Without a role, index expressions are evaluated as the table's owner. */
-	start = moves__begin_record(head, 'P');
-	moves__put_bytes(head, path, strlen(path));
 	moves__end_record(head, start);
 	apply_feed(body, fetch_once, head);
 	apply_feed(body, fetch_once, rows);

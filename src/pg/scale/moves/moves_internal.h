@@ -44,8 +44,6 @@ extern void moves__run_task(Oid database, MoveTask *task);
 /* The group's tables in the current database, in ascending order. */
 extern List *moves__group_tables(NdGroupId group);
 extern uint64 moves__estimate_bytes(Oid relid);
-/* The search path under which a table's index expressions are evaluated. */
-extern const char *moves__index_path(const MoveTask *task, Oid relid);
 /* Returns false if the table has no rows, not even dead ones. Otherwise the caller must commit. */
 extern bool moves__empty_table(const MoveTask *task, Oid relid);
 

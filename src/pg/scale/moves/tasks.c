@@ -13,11 +13,9 @@
 #include "placement.h"
 #include "stop_event.h"
 #include "util/catalog_scan.h"
-#include "util/rights.h"
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
 #include "state/worker/worker_settings.h"
-#include "util/setting_lookup.h"
 
 #include "access/heapam.h"
 #include "access/table.h"
@@ -30,6 +28,7 @@
 #include "pgstat.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
+#include "storage/predicate.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
@@ -212,31 +211,27 @@ void moves__record_voided_entries(NdGroupId group, uint64 watermark)
 
 /* ---- emptying ---- */
 
-/* A function of an index may rely on its writers' path. The database's is the best guess. */
-const char *moves__index_path(const MoveTask *task, Oid relid)
-{
-	const char *stored;
-
-	if (ERRCODE_TO_CATEGORY(task->last_sqlerrcode) != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION)
-		return RIGHTS_OWN_PATH;
-	/* The mover keeps running while it fails, so it must notice an ALTER DATABASE. */
-	stored = setting_stored_value(MyDatabaseId, "search_path");
-	if (stored == NULL)
-		stored = GetConfigOptionResetString("search_path");
-	return psprintf("pg_catalog, %s, %s, public, pg_temp", stored[0] != '\0' ? stored : "\"\"",
-					quote_identifier(get_namespace_name(get_rel_namespace(relid))));
-}
-
 static bool has_pages(Relation rel)
 {
 	return smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 0;
 }
 
-static void replace_file(Oid relid)
+/* REINDEX would inline and fold the functions of an index, and fail if one of them does. */
+static void replace_files(Oid relid)
 {
 	Relation rel = table_open(relid, AccessExclusiveLock);
+	ListCell *cell;
 
 	RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
+	foreach (cell, RelationGetIndexList(rel))
+	{
+		Relation index = index_open(lfirst_oid(cell), AccessExclusiveLock);
+
+		TransferPredicateLocksToHeapRelation(index);
+		RelationSetNewRelfilenumber(index, index->rd_rel->relpersistence);
+		index_build(rel, index, BuildDummyIndexInfo(index), true, false);
+		index_close(index, NoLock);
+	}
 	table_close(rel, NoLock);
 }
 
@@ -255,24 +250,18 @@ static void restore_size(const FormData_pg_class *old)
 	table_close(catalog, RowExclusiveLock);
 }
 
-static void truncate_table(const MoveTask *task, Relation rel)
+static void truncate_table(Relation rel)
 {
 	Oid relid = RelationGetRelid(rel);
 	List *relids = lcons_oid(relid, RelationGetIndexList(rel));
 	FormData_pg_class *old = palloc0(list_length(relids) * sizeof(FormData_pg_class));
-	ReindexParams params = {0};
-	Rights caller;
 
 	for (int i = 0; i < list_length(relids); i++)
 		(void) nodedb_pg_class(list_nth_oid(relids, i), &old[i]);
-	replace_file(relid);
+	replace_files(relid);
 	if (OidIsValid(old[0].reltoastrelid))
-		replace_file(old[0].reltoastrelid);
+		replace_files(old[0].reltoastrelid);
 	pgstat_count_truncate(rel);
-	CommandCounterIncrement();
-	caller = rights_of_role(old[0].relowner, moves__index_path(task, relid));
-	(void) pg_reindex_relation(relid, REINDEX_REL_PROCESS_TOAST, &params);
-	rights_back(&caller);
 	CommandCounterIncrement();
 	for (int i = 0; i < list_length(relids); i++)
 		restore_size(&old[i]);
@@ -294,7 +283,7 @@ bool moves__empty_table(const MoveTask *task, Oid relid)
 	/* A schema change may have placed it in a group that this node holds. */
 	if (nodedb_is_distributed(rel) && placement_group(relid) == task->group)
 	{
-		truncate_table(task, rel);
+		truncate_table(rel);
 		if (damage_is_listed(relid))
 			(void) damage_remove(relid, damage_mismatch_count(relid));
 		STOP_EVENT("move-emptied");

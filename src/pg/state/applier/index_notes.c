@@ -158,6 +158,16 @@ void index_notes_keep_settings(Relation table)
 
 /* ---- the settings ---- */
 
+/* A path that does not name pg_catalog searches it first, and must still do so in front of another. */
+static const char *join_paths(const char *recorded, const char *current)
+{
+	bool demotes_catalog = strstr(current, "pg_catalog") && !strstr(recorded, "pg_catalog");
+
+	if (recorded[0] == '\0' || current[0] == '\0')
+		return psprintf("%s%s", recorded, current);
+	return psprintf("%s%s, %s", demotes_catalog ? "pg_catalog, " : "", recorded, current);
+}
+
 void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 {
 	const char *end = notes->settings + notes->settings_size;
@@ -175,12 +185,19 @@ void index_notes_use_settings(const IndexNotes *notes, Oid owner)
 		if (name[0] == '\0' || (current != NULL && strcmp(current, value) == 0))
 			continue;
 		if (strcmp(name, "search_path") == 0)
-			value = value[0] == '\0'				   ? namespace_search_path
-					: namespace_search_path[0] == '\0' ? value
-													   : psprintf("%s, %s", value, current);
+			value = join_paths(value, namespace_search_path);
 		(void) set_config_option_ext(name, value, context, PGC_S_SESSION, owner, GUC_ACTION_SAVE,
 									 true, DEBUG1, false);
 	}
+}
+
+Rights index_notes_become_owner(Relation table, Relation index)
+{
+	Rights caller =
+		rights_of_role(table->rd_rel->relowner, GetConfigOptionResetString("search_path"));
+
+	index_notes_use_settings(index_notes_read(index), table->rd_rel->relowner);
+	return caller;
 }
 
 /* ---- watching the functions ---- */

@@ -18,6 +18,7 @@
 #define NODEDB_INDEX_NOTES_H
 
 #include "compat.h"
+#include "util/rights.h"
 
 #include "nodes/pg_list.h"
 #include "utils/relcache.h"
@@ -71,6 +72,8 @@ extern IndexNotes *index_notes_take_kept(Relation index);
  * privileges of the table's owner. The recorded search path goes in front of the current one.
  */
 extern void index_notes_use_settings(const IndexNotes *notes, Oid owner);
+/* Until rights_back(), act as the table's owner in a new session that uses the index's settings. */
+extern Rights index_notes_become_owner(Relation table, Relation index);
 
 /* The list of the index's expressions, and its predicate. Either may be NULL. Nothing is folded. */
 extern List *index_notes_expressions(Relation index);
