@@ -45,3 +45,11 @@ COMMENT ON FUNCTION discard_transaction IS
 	'transactions that depend on it. It first saves their changes in a file, and returns the same '
 	'list as preview_discard(). Nodes that have applied the transaction must be rebuilt.';
 REVOKE ALL ON FUNCTION discard_transaction FROM PUBLIC;
+
+COMMENT ON TABLE shard_builds IS
+	'The progress of each node in sharding a table or merging its shards, plus an internal row '
+	'with node_id 0. You see only the tables that you have privileges on, unless you are a member '
+	'of pg_monitor.';
+COMMENT ON TABLE index_builds IS
+	'The progress of CREATE INDEX CONCURRENTLY on each node, plus an internal row with node_id 0. '
+	'You see only the tables that you have privileges on, unless you are a member of pg_monitor.';
