@@ -377,6 +377,30 @@ def each_step_resumes_after_a_kill(c):
 
 
 @long_test
+def sessions_keep_their_last_sequence_values(_):
+    last = "SELECT lastval(), currval('t_id_seq')"
+    with Cluster(nodes=1, initialize=False) as c:
+        c.execute(1, "CREATE DATABASE shop")
+        with c.connect(1, timeout=120) as admin, c.connect(1, database="shop") as session:
+            def insert():
+                return session.execute("INSERT INTO t DEFAULT VALUES RETURNING id, id")
+            session.execute("CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, n int)")
+            drawn = insert()
+            admin.execute("SELECT nodedb.init_cluster(scope => 'server')")
+            equal(session.execute(last), drawn)
+            drawn = insert()
+            admin.execute("SELECT nodedb.leave_cluster()")
+            equal(session.execute(last), drawn)
+            admin.execute("DROP EXTENSION nodedb")
+            equal(session.execute("SELECT setval('t_id_seq', 5000); " + last), [("5000", "5000")])
+            session.execute("COPY t (n) FROM PROGRAM 'echo 1'")
+            equal(session.execute(last), [("5001", "5001")])
+            drawn = insert()
+            equal(session.execute(last), drawn)
+        c.leave_broken("the server has left the cluster and dropped the extension")
+
+
+@long_test
 def node_without_a_cluster_leaves_by_force(_):
     with Cluster(nodes=2, conf=["nodedb.schema_wait = 60000"]) as c:
         c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")

@@ -13,6 +13,7 @@
 #include "advisory/advisory.h"
 #include "hooks.h"
 #include "nodedb.h"
+#include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
 #include "util/process_mode.h"
@@ -153,6 +154,8 @@ static bool extension_has_function(const char *name)
 /* A replayed command has had its cluster-wide effects at its origin. */
 static bool is_replaced(const Redirection *redirection)
 {
+	if (sequence_was_replicated && strcmp(redirection->since, SINCE_0_1) == 0)
+		return !apply_active;
 	return !apply_active && databases_current_is_replicated() && !adoption_has_left() &&
 		   extension_has_function(redirection->since);
 }

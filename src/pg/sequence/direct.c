@@ -72,6 +72,16 @@ static SequencePosition local_currval(Oid sequence)
 	return position;
 }
 
+static void note_read(Oid relid)
+{
+	SequenceInfo *info = info_get(relid);
+
+	if (info == NULL || !info->replicated)
+		return;
+	info->before_read = local_currval(relid);
+	info->read_in = pg_lxid(MyProc);
+}
+
 void direct_before_read(Oid sequence)
 {
 	SequenceInfo *info = sequences_active() ? info_get(sequence) : NULL;
@@ -81,10 +91,8 @@ void direct_before_read(Oid sequence)
 		return;
 	/* If the lock is held already, C code has taken it, and the commit must fail. */
 	SET_LOCKTAG_RELATION(tag, MyDatabaseId, sequence);
-	if (LockAcquire(&tag, RowExclusiveLock, false, false) != LOCKACQUIRE_OK)
-		return;
-	info->before_read = local_currval(sequence);
-	info->read_in = pg_lxid(MyProc);
+	if (LockAcquire(&tag, RowExclusiveLock, false, false) == LOCKACQUIRE_OK)
+		note_read(sequence);
 }
 
 static bool was_only_read(const SequenceInfo *info)
@@ -122,29 +130,36 @@ static void check_relation(Oid relid)
 							"the call, see docs/differences.md, \"Unsupported features\".")));
 }
 
-/* nodedb's own workers advance the local sequences, and are exempt. */
-static bool is_own_worker(void)
-{
-	return MyBgworkerEntry != NULL && strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", 6) == 0;
-}
-
-static void check_locks(void)
+static void visit_locks(void (*visit)(Oid relid))
 {
 	ListCell *cell;
 
+	/* nodedb's own workers advance the local sequences, and are exempt. */
+	if (!sequences_active() ||
+		(MyBgworkerEntry != NULL && strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", 6) == 0))
+		return;
 	for (int i = 0; i < pg_fast_path_slots(); i++)
 		if (pg_fast_path_locks(MyProc, i) & FAST_PATH_ROW_EXCLUSIVE)
-			check_relation(MyProc->fpRelId[i]);
+			visit(MyProc->fpRelId[i]);
 	/* These did not fit in the fast path, or a strong locker has moved them out of it. */
 	foreach (cell, own_locks_list(LOCKTAG_RELATION, RowExclusiveLock))
 		if (((LOCKTAG *) lfirst(cell))->locktag_field1 == MyDatabaseId)
-			check_relation(((LOCKTAG *) lfirst(cell))->locktag_field2);
+			visit(((LOCKTAG *) lfirst(cell))->locktag_field2);
+}
+
+Datum direct_lastval(Oid known)
+{
+	Datum value;
+
+	visit_locks(check_relation); /* so that only the lock of lastval() is excused */
+	direct_before_read(known);	 /* lastval() keeps its lock after an error */
+	value = DirectFunctionCall1(lastval, (Datum) 0);
+	visit_locks(note_read);
+	return value;
 }
 
 void sequence_direct_at_xact(XactEvent event)
 {
-	if (event != XACT_EVENT_PRE_COMMIT || nodedb_shared == NULL || apply_active)
-		return;
-	if (sequences_active() && !is_own_worker())
-		check_locks();
+	if (event == XACT_EVENT_PRE_COMMIT)
+		visit_locks(check_relation);
 }

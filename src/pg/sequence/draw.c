@@ -28,6 +28,7 @@ PG_FUNCTION_INFO_V1(nodedb_lastval);
 PG_FUNCTION_INFO_V1(nodedb_setval);
 PG_FUNCTION_INFO_V1(nodedb_setval_called);
 
+bool		sequence_was_replicated = false;
 static Oid	last_drawn = InvalidOid;	/* by the last nextval() of this session; InvalidOid: PostgreSQL knows */
 static Oid	last_drawn_locally = InvalidOid;	/* by the last call that was passed on to PostgreSQL */
 
@@ -123,6 +124,7 @@ replicated_after_changes(Oid sequence)
 
 	LockRelationOid(sequence, RowExclusiveLock);
 	info = replicated(sequence);
+	sequence_was_replicated |= info != NULL;
 	if (info != NULL)
 		UnlockRelationOid(sequence, RowExclusiveLock);
 	return info;
@@ -164,7 +166,7 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 Datum
 nodedb_currval(PG_FUNCTION_ARGS)
 {
-	SequenceInfo *info = replicated(PG_GETARG_OID(0));
+	SequenceInfo *info = sequences_active() ? replicated(PG_GETARG_OID(0)) : info_get(PG_GETARG_OID(0));
 
 	function_check_original(fcinfo, F_CURRVAL);
 	if (info == NULL || !info->drawn)
@@ -183,10 +185,7 @@ nodedb_lastval(PG_FUNCTION_ARGS)
 
 	function_check_original(fcinfo, F_LASTVAL);
 	if (!OidIsValid(last_drawn))
-	{
-		direct_before_read(last_drawn_locally);
-		PG_RETURN_DATUM(DirectFunctionCall1(lastval, (Datum) 0));
-	}
+		PG_RETURN_DATUM(direct_lastval(last_drawn_locally));
 	if (info == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -201,7 +200,12 @@ set_value(Oid sequence, int64 value, bool called)
 	SequenceInfo *info = replicated_after_changes(sequence);
 
 	if (info == NULL)
-		return DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));
+	{
+		(void) DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));
+		if (called && (info = info_get(sequence)) != NULL)
+			info->last = value;
+		PG_RETURN_INT64(value);
+	}
 	check_right(info, ACL_UPDATE);
 	check_writable("setval()");
 	if (value < info->min || value > info->max)

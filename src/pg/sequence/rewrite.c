@@ -45,7 +45,7 @@ wanted(Node *node, void *context)
 bool
 rewrite_wanted(Node *node)
 {
-	return session_in_replicated_database() && !adoption_has_left() && wanted(node, NULL) && OidIsValid(our_nextval());
+	return (sequence_was_replicated || (session_in_replicated_database() && !adoption_has_left() && OidIsValid(our_nextval()))) && wanted(node, NULL);
 }
 
 /* The marker that rewrite_is_identity() looks for: PostgreSQL's grammar gives it to functions of its own alone. */
@@ -53,7 +53,7 @@ static Node *
 identity_call(NextValueExpr *identity)
 {
 	Const	   *sequence = makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
-	FuncExpr   *call = makeFuncExpr(our_nextval(), INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
+	FuncExpr   *call = makeFuncExpr(OidIsValid(our_nextval()) ? our_nextval() : F_NEXTVAL, INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
 
 	if (identity->typeId == INT8OID)
 		return (Node *) call;

@@ -10,6 +10,7 @@
 #include "utils/rel.h"
 
 extern void position_init(void);	/* registers the scan of ordered sequences */
+extern bool sequence_was_replicated;	/* this session has used a replicated one, so draw.c has its currval(), even after leave_cluster() */
 
 /* For init.c: what is shared; the leases, a hash table beside it; the name of its lock. */
 #define SEQUENCE_LOCK "nodedb leases"

@@ -245,5 +245,6 @@ extern void draw_forget_last(void);
 /* ---- direct.c: values that C code draws past draw.c ---- */
 /* Call this before a function of PostgreSQL that locks the sequence like nextval(), but only reads it. */
 extern void direct_before_read(Oid sequence);
+extern Datum direct_lastval(Oid known);	/* PostgreSQL's lastval(). Its sequence is not known if it was used before an adoption. */
 
 #endif

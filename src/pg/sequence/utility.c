@@ -310,7 +310,8 @@ run(UtilityCall *call)
 static bool
 is_concerned(Node *stmt)
 {
-	return !IsA(stmt, TransactionStmt) && !IsAbortedTransactionBlockState() && !IsParallelWorker() && IsNormalProcessingMode() && sequences_active();
+	return !IsA(stmt, TransactionStmt) && !IsAbortedTransactionBlockState() && !IsParallelWorker() && IsNormalProcessingMode() &&
+		(sequences_active() || (sequence_was_replicated && !apply_active && (IsA(stmt, CopyStmt) || IsA(stmt, DiscardStmt))));
 }
 
 /* Run it, with what it touches noted down and worked off. */
