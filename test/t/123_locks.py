@@ -216,8 +216,10 @@ def concurrent_index_obeys_lock_timeout(c):
     make_counters(c, "impatient")
     with Sessions(c) as s:
         writer = s.on(2, "BEGIN; UPDATE impatient SET n = 1")
-        fails("55P03", s.on(1, "SET lock_timeout = 200").run,
-              "CREATE INDEX CONCURRENTLY ON impatient (n)")
+        create = "CREATE INDEX CONCURRENTLY IF NOT EXISTS impatient_n ON impatient (n)"
+        builder = s.on(1, "SET lock_timeout = 200")
+        fails("55P03", builder.run, create)
+        fails(("55006", "55P03"), builder.run, create)  # The failed index does not count.
         writer.run("COMMIT")
     poll("the index to be dropped",
          lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds") == "0", SECONDS)

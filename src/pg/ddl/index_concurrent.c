@@ -268,6 +268,27 @@ static void announce_settings(const Build *b)
 				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->session)));
 }
 
+static void refuse_as_busy(const Build *b)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+					errmsg("index \"%s\" is being built or removed by another session", b->name),
+					errhint("See nodedb.index_builds.")));
+}
+
+/* IF NOT EXISTS must not rely on the index of a failed build, which is about to be dropped. */
+static void refuse_if_being_removed(void *arg)
+{
+	const Build *b = arg;
+
+	internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND node_id = $3"
+				  " AND state IN ('unwanted', 'failed')",
+				  ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name),
+							ARGUMENT_INT4(nodedb_shared->self)),
+				  1);
+	if (SPI_processed > 0)
+		refuse_as_busy(b);
+}
+
 static void announce(void *arg)
 {
 	Build *b = arg;
@@ -278,10 +299,7 @@ static void announce(void *arg)
 
 	internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", arguments, 1);
 	if (SPI_processed > 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_IN_USE),
-				 errmsg("index \"%s\" is being built or removed by another session", b->name),
-				 errhint("See nodedb.index_builds.")));
+		refuse_as_busy(b);
 	internal_run("INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
 				 "search_path, session, state, message)"
 				 " SELECT $1, $2, node_id, $3, $4, $5, $6, 'waiting', $7 FROM nodedb.nodes",
@@ -835,6 +853,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	b.role = GetUserNameFromId(GetUserId(), false);
 	if (OidIsValid(get_relname_relid(b.name, schema)))
 	{
+		session_internal(refuse_if_being_removed, &b);
 		ereport(
 			stmt->if_not_exists ? NOTICE : ERROR,
 			(errcode(ERRCODE_DUPLICATE_TABLE), errmsg("relation \"%s\" already exists%s", b.name,
