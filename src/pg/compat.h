@@ -184,7 +184,6 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define CONSTRAINT_NOTNULL 'n' /* no such rows in pg_constraint */
 /* Of a row of pg_attribute; -1: the default. */
 #define pg_statistics_target(tuple) (((Form_pg_attribute) GETSTRUCT(tuple))->attstattarget)
-#define pg_connect_worker(database) BackgroundWorkerInitializeConnection(database, NULL, 0)
 #define pg_proposes() ((void) 0)
 #define pg_create_temporary_slot(name) ReplicationSlotCreate(name, false, RS_TEMPORARY, false)
 /* Where asynchronous commits find the WAL writer's latch, which these versions set too often. */
@@ -219,10 +218,6 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_reindex_index(relid, params) \
 	reindex_index(NULL, relid, false, RELPERSISTENCE_PERMANENT, params)
 #define pg_wait_event_set(n) CreateWaitEventSet(NULL, n)
-/* transaction_timeout would end a worker in the middle of its work. */
-#define pg_connect_worker(database) \
-	(SetConfigOption("transaction_timeout", "0", PGC_SUSET, PGC_S_OVERRIDE), \
-	 BackgroundWorkerInitializeConnection(database, NULL, 0))
 /*
  * Nor may transaction_timeout end a session once other nodes may have its transaction. From then
  * on, nodedb.commit_timeout applies instead.
