@@ -365,6 +365,9 @@ def batches_of_pages_stay_on_one_node(c):
     batch = "SELECT id FROM item WHERE ctid >= format('(%%s,0)', %d)::tid AND ctid < '(%d,0)'"
     first, other = REPLICAS[:2]
     fails("0A000", c.execute, HERE, batch % (0, 1))
+    with Sessions(c) as s:
+        fails("55000", s.on(HERE).run, "SELECT id FROM item WHERE ctid IN"
+              " (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 291) i)")
     equal(len(c.execute(first, batch % (0, 1)) + c.execute(first, batch % (1, 999))), ROWS)
     fails("55000", c.execute, other, batch % (1, 999))
     poll("a new series", lambda: c.execute(other, batch % (0, 999)))

@@ -532,20 +532,24 @@ static void mark_sources(const TidUse *use, bool is_for_bounds)
 	tid_marks_set(marks);
 }
 
-/* A trigger has the ctids of its rows without a query. */
-static void check_other_sources(const TidSource *source)
+/*
+ * A trigger has the ctids of its rows without a query. Each session chooses its own replica of a
+ * remote table, so it can use only the ctids that it has read itself.
+ */
+static void check_other_sources(const TidSource *source, bool brings_tids)
 {
 	const ShownTable *table = find_shown_table(root_of(source->relid));
 
 	if ((table == NULL || table->shown_in != pg_lxid(MyProc)) &&
 		DatumGetInt32(pg_trigger_depth(NULL)) == 0 &&
-		tid_marks_conflict(make_mark(source, false, false)))
+		((brings_tids && table == NULL && replicas_group_is_remote(source->group)) ||
+		 tid_marks_conflict(make_mark(source, false, false))))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("a ctid of table \"%s\" may come from another node",
 						get_rel_name(root_of(source->relid))),
-				 errdetail("Each node has its own ctids, and clients have read them on several "
-						   "nodes within the last day."),
+				 errdetail("Each node has its own ctids, and clients have read this table's "
+						   "elsewhere."),
 				 errhint("Select the ctid in the transaction that uses it, or identify the rows by "
 						 "a key.")));
 }
@@ -625,7 +629,8 @@ static void check_shards(const TidUse *use, const PlannedStmt *plan, bool is_saf
 							get_rel_name(table->relid)),
 					 errdetail("Each shard has its own ctids, so the statement could confuse rows "
 							   "of different shards."),
-					 errhint("Use the pair (tableoid, ctid), or identify the rows by a key.")));
+					 errhint("Identify the rows by a key, or by the pair (tableoid, ctid). For "
+							 "batches by page range, name each shard.")));
 	}
 }
 
@@ -655,7 +660,7 @@ void read_tids_started(QueryDesc *query)
 			check_shown_source(lfirst(cell), &use);
 	foreach (cell, use.sources)
 		if (flow.converts || brings_tids)
-			check_other_sources(lfirst(cell));
+			check_other_sources(lfirst(cell), brings_tids);
 	if (use.brings_bounds)
 	{
 		check_bounds(&use);
