@@ -58,6 +58,7 @@ ABOVE_ALL = {"src/pg/%s" % name for name in ("init", "hooks", "transaction_end",
                                              "worker_tasks")}
 BELOW_ALL = {"src/pg/compat.h", "src/pg/nodedb.h", "src/pg/hooks.h", "src/pg/transaction_end.h"}
 
+
 def part_of(path):
     """Return the key of MAY_USE that a file belongs to, or None."""
     names = path.split("/")[2:-1]
@@ -65,8 +66,10 @@ def part_of(path):
         return BASE
     return next((name for name in ("/".join(names[:2]), names[0]) if name in MAY_USE), None)
 
+
 def is_above_all(path):
     return os.path.splitext(path)[0] in ABOVE_ALL
+
 
 def may_use(path, target):
     if is_above_all(path) or is_above_all(target):
@@ -75,6 +78,7 @@ def may_use(path, target):
     lower = set() if part == "util" else {"util", BASE}
     return part_of(target) in MAY_USE.get(part, set()) | lower | {part}
 
+
 def has_a_cycle(uses):
     """May a folder use, through others, itself?"""
     reached = {folder: set(used) for folder, used in uses.items()}
@@ -82,6 +86,7 @@ def has_a_cycle(uses):
         for used in reached.values():
             used.update(*(reached[other] for other in used))
     return any(folder in used for folder, used in reached.items())
+
 
 def folders_of_pg_point_down():
     if has_a_cycle(MAY_USE) or MAY_USE["util"] or MAY_USE[BASE]:
@@ -99,6 +104,7 @@ def folders_of_pg_point_down():
                 yield "%s includes %s: name it from src/pg" % (path, name)
             elif os.path.exists(found) and found not in BELOW_ALL and not may_use(path, found):
                 yield "%s includes %s" % (path, name)
+
 
 def linked_symbols_point_down():
     """This rule needs a build."""

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A member whose log is missing answers no strong read. A restored backup and a standby answer
-reads with default settings. Neither is mistaken for the other (src/pg/state/member/membership.h)."""
+reads with default settings. Neither is mistaken for the other (membership.h)."""
 import contextlib
 import os
 import shutil
