@@ -6,6 +6,7 @@
 
 #include "compat.h"
 
+#include "nodes/pg_list.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
 
