@@ -548,8 +548,8 @@ static void check_other_sources(const TidSource *source, bool brings_tids)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("a ctid of table \"%s\" may come from another node",
 						get_rel_name(root_of(source->relid))),
-				 errdetail("Each node has its own ctids, and clients have read this table's "
-						   "elsewhere."),
+				 errdetail("Each replica has its own ctids, and this one may have been read from "
+						   "another replica."),
 				 errhint("Select the ctid in the transaction that uses it, or identify the rows by "
 						 "a key.")));
 }
@@ -568,7 +568,7 @@ static void check_bounds(const TidUse *use)
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot select pages of remote table \"%s\"", get_rel_name(source->relid)),
 				 errdetail("This node does not store the table, and reports its size as 0."),
-				 errhint("Use a node that holds the table, or batches by a key.")));
+				 errhint("Use a node that holds the table, or select batches by a key.")));
 		if (tid_marks_conflict(make_mark(source, true, use->brings_first_bound)))
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -180,7 +180,7 @@ await_start(Port *port)
 	{
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
-		if (left <= 0 || (privileged ? stuck_for(REPAIR_AFTER_MS) : stuck_now()) || (!privileged && serving_check().reason != SERVING_STARTING))
+		if (left <= 0 || (privileged ? stuck_for(REPAIR_AFTER_MS) : stuck_now() || serving_check().reason != SERVING_STARTING))
 			break;
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, POLL_MS), PG_WAIT_EXTENSION);
 	}

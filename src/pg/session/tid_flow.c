@@ -30,8 +30,8 @@
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
 #define FLOW_MATCHES 4
-#define FLOW_COMPARES 8
-#define FLOW_WITHIN_SHARD 16
+#define FLOW_COMPARES 8		 /* it may take a ctid for the identity of a row */
+#define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
 
 typedef struct Examination
@@ -126,11 +126,10 @@ static void examine_column(Var *var, Examination *exam)
 
 static bool is_order_test(const Node *node)
 {
-	Oid operator= IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
+	Oid opno = IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
 
-	return operator== TIDLessOperator || operator== TIDLessEqOperator || operator==
-		TIDGreaterOperator ||
-		operator== TIDGreaterEqOperator;
+	return opno == TIDLessOperator || opno == TIDLessEqOperator || opno == TIDGreaterOperator ||
+		   opno == TIDGreaterEqOperator;
 }
 
 static bool depends_on_rows(Node *node, void *context)
@@ -364,7 +363,7 @@ static bool add_input(TidFlow *flow, const Node *input, ParamListInfo parameters
 }
 
 /* Computes a value such as format('(%s,0)', page)::tid, as the planner does for its estimates. */
-static Node *estimate(Node *input, ParamListInfo parameters)
+static Node *estimate_input(Node *input, ParamListInfo parameters)
 {
 	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = parameters};
 	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
@@ -388,8 +387,9 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 		 (flags & (FLOW_WITHIN_SHARD | FLOW_CONVERTS)) == FLOW_WITHIN_SHARD);
 	for_each_from(cell, examined, 1)
 	{
-		flow.brings_unknown |= !add_input(&flow, lfirst(cell), parameters) &&
-							   !add_input(&flow, estimate(lfirst(cell), parameters), parameters);
+		flow.brings_unknown |=
+			!add_input(&flow, lfirst(cell), parameters) &&
+			!add_input(&flow, estimate_input(lfirst(cell), parameters), parameters);
 	}
 	return flow;
 }
