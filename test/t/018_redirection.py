@@ -233,6 +233,7 @@ def connect_with_c_functions(c):
     session = c.connect(1)
     for function in ("c_nextval(regclass) RETURNS bigint", "c_lo_create(oid) RETURNS oid",
                      "c_lo_open(oid, int) RETURNS int", "c_advisory_lock(bigint) RETURNS void",
+                     "c_notify(text, text) RETURNS void", "c_cancel(int) RETURNS bool",
                      "c_lo_put(oid, bigint, bytea) RETURNS void"):
         session.execute(f"CREATE FUNCTION pg_temp.{function} LANGUAGE c AS '{library}'")
     return session
@@ -246,6 +247,28 @@ def a_commit_under_an_advisory_lock_from_c_is_refused(c):
         fails("0A000", session.execute, "SELECT pg_temp.c_advisory_lock(2)")
         session.execute("SET nodedb.advisory_locks = local; SELECT pg_temp.c_advisory_lock(2)")
         session.execute("SELECT pg_advisory_lock(3); RESET nodedb.advisory_locks")
+
+
+@test
+def notifications_from_c_reach_the_other_nodes(c):
+    make(c, "CREATE EXTENSION tcn; CREATE TABLE watched (id int PRIMARY KEY)",
+         "CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW"
+         " EXECUTE FUNCTION triggered_change_notification('news')")
+    # Node 3 loads the library before nodedb.
+    libraries = c.value(3, "SHOW shared_preload_libraries")
+    c.execute(3, "ALTER SYSTEM SET shared_preload_libraries = tcn, " + libraries)
+    c.restart(3)
+    c.wait_ready()
+    with connect_with_c_functions(c) as late, c.connect(3) as early, c.connect(2) as listener:
+        for sender, row in (late, 1), (early, 2):
+            with notifies(sender, listener, f""""watched",I,"id"='{row}'""") as (_, has_arrived):
+                sender.execute("BEGIN; SAVEPOINT s; INSERT INTO watched VALUES (0); ROLLBACK TO s;"
+                               f" INSERT INTO watched VALUES ({row}); COMMIT")
+                equal(has_arrived(), True)
+        with notifies(late, listener, "direct") as (_, has_arrived):
+            late.execute("SELECT pg_temp.c_notify('news', 'direct')")
+            equal(has_arrived(), True)
+        equal(late.value("SELECT pg_temp.c_cancel(pg_backend_pid() + 4194304)"), "f")
 
 
 @test

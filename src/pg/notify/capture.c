@@ -1,10 +1,12 @@
 /*
- * capture.c: captures NOTIFY and pg_notify(), and starts the notifier on LISTEN.
+ * capture.c: captures notifications, and starts the notifier on LISTEN.
  *
  * Each notification goes to PostgreSQL, which delivers it to this node's listeners at commit, and
  * into the transaction's log entry for the other nodes. PostgreSQL's function runs first, so a
  * notification that it rejects never enters the log.
  */
+#include "capture.h"
+
 #include "nodedb.h"
 
 #include "hooks.h"
@@ -44,16 +46,26 @@ static void capture_notification(const char *channel, const char *payload)
 	writeset_notification(channel, payload);
 }
 
-PG_FUNCTION_INFO_V1(nodedb_pg_notify);
-Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
+void notify_send(const char *channel, const char *payload)
+{
+	Async_Notify(channel, payload);
+	capture_notification(channel, payload != NULL ? payload : "");
+}
+
+Datum notify_call(PG_FUNCTION_ARGS)
 {
 	const char *channel = PG_ARGISNULL(0) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(0));
 	const char *payload = PG_ARGISNULL(1) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(1));
 
-	function_check_original(fcinfo, F_PG_NOTIFY);
-	Async_Notify(channel, payload);
-	capture_notification(channel, payload);
+	notify_send(channel, payload);
 	PG_RETURN_VOID();
+}
+
+PG_FUNCTION_INFO_V1(nodedb_pg_notify);
+Datum nodedb_pg_notify(PG_FUNCTION_ARGS)
+{
+	function_check_original(fcinfo, F_PG_NOTIFY);
+	return notify_call(fcinfo);
 }
 
 /* Connection poolers do this before they give a session to the next client. */

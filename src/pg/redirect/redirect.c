@@ -13,6 +13,7 @@
 #include "advisory/advisory.h"
 #include "hooks.h"
 #include "nodedb.h"
+#include "notify/capture.h"
 #include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
@@ -22,6 +23,7 @@
 #include "access/transam.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "commands/async.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
 #include "utils/fmgroids.h"
@@ -45,6 +47,8 @@ extern Replacement nodedb_advisory_lock, nodedb_advisory_lock_shared, nodedb_try
 /* notify/capture.c, ddl/publication.c and activity/functions.c */
 extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel_backend,
 	nodedb_pg_terminate_backend;
+/* sizes.c */
+extern Replacement sizes_relation_size, sizes_table_size;
 
 /* A version of the extension, identified by the name of a function that its script adds. */
 #define SINCE_0_1 "nextval"
@@ -103,6 +107,8 @@ static const Redirection redirections[] = {
 	{F_PG_GET_PUBLICATION_TABLES, nodedb_publication_tables, SINCE_0_4},
 	{F_PG_CANCEL_BACKEND, nodedb_pg_cancel_backend, SINCE_0_6},
 	{F_PG_TERMINATE_BACKEND, nodedb_pg_terminate_backend, SINCE_0_6},
+	{F_PG_RELATION_SIZE_REGCLASS_TEXT, sizes_relation_size, SINCE_0_6},
+	{F_PG_TABLE_SIZE, sizes_table_size, SINCE_0_6},
 };
 
 static PGFunction originals[lengthof(redirections)];
@@ -186,5 +192,7 @@ void redirect_init(void)
 {
 	for (int i = 0; i < lengthof(redirections); i++)
 		if (OidIsValid(redirections[i].function))
-			originals[i] = builtin_table_replace(redirections[i].function, dispatch_call);
+			originals[i] = addresses_replace_builtin(redirections[i].function, dispatch_call);
+	addresses_replace_symbol((void *) Async_Notify, (void *) notify_send);
+	addresses_replace_symbol((void *) pg_notify, (void *) notify_call);
 }

@@ -11,10 +11,17 @@
 /* Redirect the functions in this process and its children. For _PG_init(). */
 extern void redirect_init(void);
 
+/* ---- addresses.c ---- */
+
 /*
  * Make fmgr_info() return `address` for a built-in function, and return the previous address. Raises
- * an error if the operating system does not allow that (builtin_table.c).
+ * an error if the operating system does not allow that.
  */
-extern PGFunction builtin_table_replace(Oid function, PGFunction address);
+extern PGFunction addresses_replace_builtin(Oid function, PGFunction address);
+/*
+ * Make all other libraries, including those that are loaded later, call `replacement` instead of a
+ * function that the server exports. The server and nodedb.so keep calling the original.
+ */
+extern void addresses_replace_symbol(void *original, void *replacement);
 
 #endif
