@@ -53,3 +53,26 @@ COMMENT ON TABLE shard_builds IS
 COMMENT ON TABLE index_builds IS
 	'The progress of CREATE INDEX CONCURRENTLY on each node, plus an internal row with node_id 0. '
 	'You see only the tables that you have privileges on, unless you are a member of pg_monitor.';
+
+-- ---- ctids (src/pg/session/tid_marks.h) ----
+
+CREATE TABLE ctid_marks (row_type oid, table_name text COLLATE "C", node_id int, version bigint,
+						 marked_at timestamptz NOT NULL,
+						 PRIMARY KEY (row_type, table_name, node_id, version)) USING nodedb;
+COMMENT ON TABLE ctid_marks IS
+	'The nodes on which clients have used the ctids of each table (internal).';
+REVOKE ALL ON ctid_marks FROM PUBLIC;
+
+CREATE FUNCTION reset_ctids(table_name regclass) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_reset_ctids' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION reset_ctids IS
+	'Declares that no client will use a ctid, or continue a batch by page range, that it got from '
+	'the table before now. The next node on which a client uses the table''s ctids then accepts '
+	'them across transactions. You must own the table. A rollback does not undo the call.';
+
+-- ---- the end: this stays after everything that creates tables ----
+
+-- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).
+UPDATE pg_catalog.pg_class c SET relrewrite = oid
+	WHERE relkind IN ('r', 't') AND relrewrite = 0
+		  AND '@extschema@'::regnamespace IN (relnamespace, (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.reltoastrelid = c.oid));

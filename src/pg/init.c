@@ -15,7 +15,6 @@
 #include "state/applier/aside_list.h"
 #include "state/replica/automatic_moves.h"
 #include "state/member/mailbox.h"
-#include "state/replica/tid_marks.h"
 #include "state/worker/workers.h"
 #include "bulk.h"
 #include "state/commit/preparation.h"
@@ -107,7 +106,6 @@ static const ShmemModule modules[] = {
 	{node_keys_shmem_size, node_keys_shmem_init},
 	{witness_shmem_size, witness_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
-	{tid_marks_shmem_size, tid_marks_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
 	{lock_shared_size, lock_shared_init},
 	{notifications_shmem_size, notifications_shmem_init},

@@ -4,7 +4,6 @@
 Nodes 1 to 3 hold groups 2 and 3, and the sessions run on node 4, which holds neither. The tests end
 the branch's process. 188_remote_failures.py and 132_day_sharded.py stop whole nodes.
 """
-import itertools
 import os
 import signal
 
@@ -22,7 +21,6 @@ ROWS = 200
 CHANGED = "SELECT id, n FROM item WHERE n <> 0 ORDER BY id"
 WIDE = "SELECT id, repeat(max(n)::text, 9000) FROM item GROUP BY id"  # a fragment of many batches
 BRANCHES = "FROM pg_stat_activity WHERE application_name = $1"
-SCHEMA_NUMBERS = itertools.count()
 
 
 def prepare(c):
@@ -37,16 +35,6 @@ def prepare(c):
              "ALTER TABLE child ADD FOREIGN KEY (item) REFERENCES item INITIALLY DEFERRED")
     c.execute(1, "DELETE FROM child; DELETE FROM item; DELETE FROM other;"
               "INSERT INTO item SELECT generate_series(1, %d), 0" % ROWS)
-
-
-def prepare_for_tuple_ids(c):
-    """The nodes remember by a table's name where its ctids have been read, so change that name."""
-    prepare(c)
-    schema = "ids_%d" % next(SCHEMA_NUMBERS)
-    make(c, f"CREATE SCHEMA {schema}; ALTER TABLE item SET SCHEMA {schema}",
-         f"ALTER DATABASE {c.database} SET search_path = public, {schema}")
-    for server in c.servers.values():
-        server.sessions.forget()
 
 
 def lead_from(c, group, node):
@@ -184,7 +172,7 @@ def a_statement_that_waits_for_a_row_continues(c):
 
 @test
 def a_tuple_id_never_names_another_row(c):
-    prepare_for_tuple_ids(c)
+    prepare(c)
     with Sessions(c) as s:
         t = s.on(HERE)
         for level, read in (("READ COMMITTED", "SELECT ctid FROM item WHERE id = 6"),
@@ -206,21 +194,6 @@ def a_tuple_id_never_names_another_row(c):
         equal(t.run("SELECT id FROM item WHERE id = 6"), [("6",)])
 
 
-@test
-def a_session_stays_with_the_replica_whose_tuple_ids_it_knows(c):
-    prepare_for_tuple_ids(c)
-    with Sessions(c) as s:
-        t = s.on(HERE)
-        for node in REPLICAS:  # dead rows make the replicas' tuple IDs differ
-            c.execute(node, f"BEGIN; INSERT INTO item SELECT generate_series(1001, {1000 + node});"
-                      " ROLLBACK")
-        c.execute(1, "INSERT INTO item SELECT generate_series(2000, 2009), 0")
-        (tid,), = t.run("SELECT ctid FROM item WHERE id = 2005")
-        for node in REPLICAS:
-            lead_from(c, 2, node)
-            equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [("2005",)])
-
-
 CLOSED = (
     "DELETE FROM item WHERE ctid IN (SELECT ctid FROM item WHERE id = 0 LIMIT 5 FOR UPDATE)",
     "DELETE FROM item WHERE ctid = ANY (ARRAY(SELECT ctid FROM item WHERE id = 0))",
@@ -239,43 +212,34 @@ CLOSED = (
 
 
 @test
-def a_tuple_id_of_another_replica_is_refused_in_later_transactions(c):
-    prepare_for_tuple_ids(c)
-    read = "SELECT ctid FROM item WHERE id = 6"
+def a_tuple_id_of_a_remote_table_ends_with_its_transaction(c):
+    prepare(c)
     with Sessions(c) as s:
-        lead_from(c, 2, 1)
-        t = s.on(HERE, "CREATE TEMP TABLE kept AS SELECT ctid AS place FROM item WHERE id = 6")
-        (tid,), = t.run("TABLE kept")
-        as_text = "WITH x AS MATERIALIZED (SELECT id, ctid::text AS tid FROM item)"
-        # Each pair lets a ctid leave a statement, and then compares it with new ones.
-        rereads = [(s.on(HERE, first), again) for first, again in (
-            (read, read),
-            (f"{as_text} SELECT tid FROM x", f"{as_text} SELECT id FROM x WHERE tid = '{tid}'"),
-            ("SELECT to_jsonb(r) FROM (SELECT ctid FROM item) r",
-             "DO $$DECLARE r record; BEGIN FOR r IN SELECT ctid, id FROM item LOOP"
-             f" DELETE FROM item WHERE id = r.id AND r.ctid = '{tid}'; END LOOP; END$$"),
-            ("SELECT FROM item WHERE set_config('app.tid', ctid::text, false) = ''",
-             "SELECT jsonb_object_agg(ctid, id) -> current_setting('app.tid') FROM item"))]
-        by_text = ("DELETE FROM item WHERE ctid::text NOT IN"
-                   " (SELECT min(ctid::text) FROM item GROUP BY id)")
-        closed = s.on(HERE, ";".join(CLOSED + (by_text,)))
-        replicas.move(c, 2, 1, HERE)
-        for condition in (f"ctid = '{tid}'", f"ctid = ANY ('{{\"{tid}\"}}')",
-                          f"ctid::text = '{tid}'", f"concat(ctid) = '{tid}'",
-                          "ctid IN (TABLE kept)", f"""ROW(ctid)::text = '("{tid}")'""",
-                          f"id IN ({as_text} SELECT id FROM x WHERE tid = '{tid}')"):
-            fails("55000", t.run, "DELETE FROM item WHERE " + condition)
+        t = s.on(HERE, "SET plan_cache_mode = force_generic_plan;"
+                 "PREPARE save(tid) AS UPDATE item SET n = 1 WHERE ctid = $1 RETURNING id")
+        for row, read in ((1, "SELECT ctid FROM item WHERE id = 1"),
+                          (2, "UPDATE item SET n = 2 WHERE id = 2 RETURNING ctid::text"),
+                          (1000, "INSERT INTO item VALUES (1000) RETURNING ctid")):
+            (tid,), = t.run("BEGIN;" + read)
+            equal(t.run(f"EXECUTE save('{tid}')"), [(str(row),)])
+            t.run("COMMIT")
+            fails("55000", t.run, f"EXECUTE save('{tid}')")
+        fails("55000", c.execute, 1, f"DELETE FROM item WHERE ctid = '{tid}'")
+        fails("55000", t.run, "SELECT FROM item WHERE ctid >= '(0,0)' AND ctid < '(1,0)'")
         t.run(";".join(CLOSED))
-        closed.run(f"BEGIN; {read}; {by_text}; ROLLBACK")
-        closed.run(f"DO $$DECLARE t tid := ({read}); BEGIN DELETE FROM item WHERE ctid = t; END$$")
-        for session, again in rereads:
-            fails("55000", session.run, again)
-            poll("the end of the session that has read again", lambda: c.value(
-                HERE, "SELECT count(*) FROM pg_stat_activity WHERE pid = $1", session.pid) == "0")
-        (tid,), = closed.run("SELECT ctid FROM item WHERE id = 8")
-        replicas.move(c, 2, HERE, 1)
-        fails("55000", closed.run, f"DELETE FROM item WHERE ctid = '{tid}'")
-        equal(t.run("SELECT count(*) FROM item"), [(str(ROWS - 1),)])
+
+
+@test
+def a_tuple_id_does_not_survive_a_move(c):
+    prepare(c)
+    c.execute(1, "SELECT nodedb.reset_ctids('item')")
+    with Sessions(c) as s:
+        t = s.on(1)
+        (tid,), = t.run("SELECT ctid FROM item WHERE id = 6")
+        equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [("6",)])
+        for source, target in (1, HERE), (HERE, 1):
+            replicas.move(c, 2, source, target)
+            fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
 
 
 UNSAFE_TESTS = (
@@ -335,127 +299,82 @@ def a_tuple_id_alone_is_refused_across_shards(c):
 
 @test
 def a_tuple_id_from_another_node_is_refused(c):
-    make(c, "CREATE TABLE note (id int, seen bool); INSERT INTO note VALUES (1), (2), (3)",
-         "CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS"
-         " 'BEGIN UPDATE note SET seen = true WHERE ctid = NEW.ctid; RETURN NULL; END'",
-         "CREATE TRIGGER see AFTER INSERT ON note FOR EACH ROW EXECUTE FUNCTION see()")
+    make(c, "CREATE TABLE old_note (id int); INSERT INTO old_note VALUES (1), (2), (3), (4)")
+    (tid,), = c.execute(1, "SET TRANSACTION READ ONLY; SELECT ctid FROM old_note WHERE id = 1")
+    equal(c.execute(1, f"SELECT id FROM old_note WHERE ctid = '{tid}'"), [("1",)])
+    make(c, "ALTER TABLE old_note RENAME TO note",
+         "CREATE TABLE work AS SELECT ctid AS place FROM note WHERE id = 2")
+    c.restart(2)
+    c.wait_ready()
     read = "SELECT ctid FROM note WHERE id = %d"
     with Sessions(c) as s:
-        (tid,), = s.on(1).run(read % 1)
-        equal(s.on(1).run(f"DELETE FROM note WHERE ctid = '{tid}' RETURNING id"), [("1",)])
-        make(c, "CREATE TABLE work AS SELECT ctid AS place FROM note WHERE id = 2")
-        t = s.on(2)
-        for _ in range(2):  # before and after this session has read a ctid itself
+        t = s.on(2, "CREATE TEMP TABLE kept AS TABLE work")
+        for before in "", "SELECT ctid FROM note ORDER BY id DESC LIMIT 1;":
             for statement in (f"DELETE FROM note WHERE ctid = '{tid}'",
                               f"DELETE FROM note WHERE ctid::text = '{tid}'",
+                              f"DELETE FROM note WHERE concat(ctid) = '{tid}'",
                               f"SELECT * FROM note WHERE ctid > '{tid}'",
+                              "DELETE FROM note WHERE ctid IN (TABLE kept)",
                               "WITH d AS (DELETE FROM note WHERE ctid IN (TABLE work)) SELECT 1"):
-                fails("55000", t.run, statement)
-            t.run(read % 2)
-        t.run("INSERT INTO note VALUES (4)")
+                fails("55000", t.run, before + statement)
         (tid,), = t.run("BEGIN;" + read % 2)
-        t.run(f"DELETE FROM note WHERE ctid = '{tid}'; COMMIT")
-    equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("3", None), ("4", "t")])
-    c.execute(1, "DROP TABLE note, work; DROP FUNCTION see")
+        t.run(f"DELETE FROM note WHERE ctid::text = '{tid}'; COMMIT")
+        t.run(f"TRUNCATE kept; INSERT INTO kept {read % 3};"
+              " DELETE FROM note WHERE ctid IN (TABLE kept)")
+        t.run("DO $$DECLARE t tid; BEGIN FOR t IN SELECT ctid FROM note LOOP COMMIT;"
+              " UPDATE note SET id = -id WHERE ctid = t; END LOOP; END$$")
+    equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("-4",), ("-1",)])
+    c.execute(1, "DROP TABLE note, work")
+
+
+@test
+def a_trigger_can_use_the_tuple_id_of_its_row(c):
+    make(c, "CREATE TABLE logged (id int, seen bool); CREATE TABLE log (place tid)",
+         "CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS"
+         " 'BEGIN UPDATE logged SET seen = true WHERE ctid = NEW.ctid;"
+         " INSERT INTO log VALUES (NEW.ctid); RETURN NULL; END'",
+         "CREATE TRIGGER see AFTER INSERT ON logged FOR EACH ROW EXECUTE FUNCTION see()")
+    c.execute(1, "INSERT INTO logged VALUES (1)")
+    fails("55000", c.execute, 2, "SELECT FROM logged WHERE ctid IN (TABLE log)")
+    c.execute(2, "INSERT INTO logged VALUES (2)")
+    c.execute(1, "SELECT nodedb.place_table('logged', 2)")
+    c.execute(HERE, "INSERT INTO logged VALUES (3)")
+    equal(c.value(1, "SELECT count(*) FROM logged WHERE seen"), "3")
+    c.execute(1, "DROP TABLE logged, log; DROP FUNCTION see")
 
 
 @test
 def batches_of_pages_stay_on_one_node(c):
-    prepare_for_tuple_ids(c)
+    prepare(c)
     batch = "SELECT id FROM item WHERE ctid >= format('(%%s,0)', %d)::tid AND ctid < '(%d,0)'"
-    first, other = REPLICAS[:2]
-    fails("0A000", c.execute, HERE, batch % (0, 1))
-    with Sessions(c) as s:
-        fails("55000", s.on(HERE).run, "SELECT id FROM item WHERE ctid IN"
+    listed = ("SELECT id FROM item WHERE ctid IN"
               " (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 291) i)")
-    equal(len(c.execute(first, batch % (0, 1)) + c.execute(first, batch % (1, 999))), ROWS)
-    fails("55000", c.execute, other, batch % (1, 999))
-    poll("a new series", lambda: c.execute(other, batch % (0, 999)))
-    c.execute(other, batch % (1, 999))
-    fails("55000", c.execute, first, batch % (1, 999))
+    for node, other in REPLICAS[:2], REPLICAS[1:]:
+        c.execute(other, "SELECT nodedb.reset_ctids('item')")
+        equal(len(c.execute(node, batch % (0, 1)) + c.execute(node, batch % (1, 999))), ROWS)
+        for statement in batch % (0, 1), batch % (1, 999), listed:
+            fails("55000", c.execute, other, statement)
+        c.execute(node, listed)
+    fails("42501", c.execute, 1, "SET LOCAL ROLE pg_monitor; SELECT nodedb.reset_ctids('item')")
+    for node, warnings in (1, 0), (HERE, 1):
+        with c.connect(node) as session:
+            session.execute("SELECT pg_relation_size('item'), pg_table_size('item')")
+            equal(len(session.notices), warnings)
 
 
 @test
 def a_change_by_tuple_id_spares_the_identical_rows(c):
-    prepare_for_tuple_ids(c)
+    prepare(c)
     make(c, "CREATE TABLE twin (n int); SELECT nodedb.place_table('twin', 2)",
          "INSERT INTO twin SELECT 1 FROM generate_series(1, 6)")
     with Sessions(c) as s:
         t = s.on(HERE)
-        tids = t.run("SELECT ctid FROM twin ORDER BY ctid")
+        tids = t.run("BEGIN; SELECT ctid FROM twin ORDER BY ctid")
         for change in "DELETE FROM twin", "UPDATE twin SET n = 2", "DELETE FROM twin":
             (tid,) = tids.pop()
             equal(t.run(f"{change} WHERE ctid = '{tid}' RETURNING true"), [("t",)])
             equal(t.run("SELECT ctid FROM twin WHERE n = 1 ORDER BY ctid"), tids)
-
-
-@test
-def the_tuple_id_of_a_new_row_ends_with_its_transaction(c):
-    prepare_for_tuple_ids(c)
-    with Sessions(c) as s:
-        t = s.on(HERE)
-        for row in "1000", "1001":
-            (tid,), = t.run(f"BEGIN; INSERT INTO item VALUES ({row}) RETURNING ctid")
-            equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'"), [(row,)])
-            t.run("COMMIT")
-        t.run("SELECT ctid FROM item")
-        fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
-
-        t = s.on(HERE)
-        for _ in range(3):
-            t.run("BEGIN; INSERT INTO item VALUES (2000); CREATE TEMP TABLE kept ON COMMIT DROP"
-                  " AS SELECT ctid AS place FROM item WHERE id = 2000")
-            equal(t.run("DELETE FROM item WHERE ctid IN (TABLE kept) RETURNING id"), [("2000",)])
-            t.run("COMMIT")
-        (old,), (new,) = t.run("BEGIN; UPDATE item SET n = 1 WHERE id = 2;"
-                               "SELECT ctid::text FROM item WHERE id <= 2 ORDER BY id")
         t.run("COMMIT")
-        equal(t.run(f"SELECT id FROM item WHERE ctid = '{old}'"), [("1",)])
-        fails("55000", t.run, f"SELECT id FROM item WHERE ctid = '{new}'")
-
-
-@test
-def returning_a_tuple_id_leaves_the_earlier_ones_valid(c):
-    """A table editor reads the ctids once, and saves each row in its own transaction."""
-    prepare_for_tuple_ids(c)
-    read = "SELECT ctid, id FROM item WHERE id <= 5 ORDER BY id"
-    with Sessions(c) as s:
-        t = s.on(HERE)
-        t.run("SET plan_cache_mode = force_generic_plan;"
-              "PREPARE save(tid) AS UPDATE item SET n = 1 WHERE ctid = $1 RETURNING ctid, id")
-        *edited, (deleted, _), (kept, _) = t.run(read)
-        ended = []
-        for (tid, row), save in zip(edited, (
-                "UPDATE item SET n = 1 WHERE ctid = '%s' RETURNING ctid, id", "EXECUTE save('%s')",
-                "UPDATE item SET n = 1 WHERE ctid IN ('%s', '(999,1)') RETURNING ctid, id")):
-            (new_tid, saved), = t.run(save % tid)
-            equal(saved, row)
-            ended.append(new_tid)
-        equal(t.run(f"DELETE FROM item WHERE ctid = '{deleted}' RETURNING ctid"), [(deleted,)])
-        equal(t.run(f"SELECT id FROM item WHERE ctid = '{kept}'"), [("5",)])
-        for tid in ended:
-            for condition in (f"ctid = '{tid}'", f"ctid IN ('{kept}', '{tid}')",
-                              f"ctid = '{tid}'::varchar::tid"):
-                fails("55000", t.run, "DELETE FROM item WHERE " + condition)
-            fails("55000", t.run, f"EXECUTE save('{tid}')")
-        t.run(f"BEGIN; EXECUTE save('{kept}')")
-        fails("55000", t.run, f"EXECUTE save('{ended[0]}')")
-        t.run("ROLLBACK")
-        equal(t.run(CHANGED), [("1", "1"), ("2", "1"), ("3", "1")])
-        for _ in range(2):  # An editor that recovers by reading again keeps its connection.
-            (tid, _), *_ = t.run(read)
-            (tid, _), = t.run(f"EXECUTE save('{tid}')")
-            fails("55000", t.run, f"EXECUTE save('{tid}')")
-        (tid, _), *_ = t.run(read)
-        equal(t.run(f"SELECT id FROM item WHERE ctid = '{tid}'::varchar::tid"), [("1",)])
-        fails("55000", t.run, f"DELETE FROM item WHERE ctid::text = '{tid}'")
-        (tid, _), *_ = t.run(read)
-        equal(t.run(f"SELECT id FROM item WHERE ctid::text = '{tid}'"), [("1",)])
-        for change in ("UPDATE item SET n = 2 WHERE id = 1 RETURNING ctid::text",
-                       "INSERT INTO item SELECT generate_series(1000, 2000) RETURNING ctid"):
-            t = s.on(HERE)
-            (tid,) = t.run(change)[-1]
-            fails("55000", t.run, f"DELETE FROM item WHERE ctid = '{tid}'")
 
 
 @test

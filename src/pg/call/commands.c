@@ -5,10 +5,8 @@
 
 #include "activity/local.h"
 #include "state/commit/sequence_holder.h"
-#include "state/replica/tid_marks.h"
 
 const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SEQUENCE] = {SERVED_BY_RAFT_WORKER, relay_serve},
 	[CALL_SESSIONS] = {SERVED_BY_WORKER, backends_serve},
-	[CALL_TID_MARKS] = {SERVED_BY_RAFT_WORKER, tid_marks_serve},
 };

@@ -6,11 +6,9 @@
 
 #include "nodedb.h"
 
-#include "nodes/nodes.h"
+#include "util/type_oid_range.h"
 
-/* The cluster assigns OIDs from this range. They fit a signed integer, which some drivers need. */
-#define TYPE_OIDS_FIRST 0x40000000U
-#define TYPE_OIDS_LAST 0x7FFFFFFFU
+#include "nodes/nodes.h"
 
 /* A block that no command gets, for types that all nodes create in the same order without one. */
 #define TYPE_OIDS_FIXED_BLOCK TYPE_OIDS_FIRST

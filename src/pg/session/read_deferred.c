@@ -231,6 +231,7 @@ PlannedStmt *read_deferred_plan(Query *query, PlannerCall *call)
 	List *tid_flow = tid_flow_examine(query);
 	PlannedStmt *plan;
 
+	read_tids_planning(query);
 	CONFIRMING_ERRORS(plan = planner_next(query, call));
 	tid_flow_attach(plan, tid_flow);
 	return plan;

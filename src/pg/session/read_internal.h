@@ -143,6 +143,8 @@ extern void read_gaps_before_copy(const ReadGroups *groups);
 
 /* Call this when a plan has been started. Raises an error if it may use a ctid of another replica. */
 extern void read_tids_started(QueryDesc *query);
+/* Before a query is planned. A trigger can pass on the ctid of its row without reading a table. */
+extern void read_tids_planning(Query *query);
 
 /* ---- read_invalid_keys.c ---- */
 

@@ -11,8 +11,11 @@
 
 #include "util/user_code.h"
 
+#include "access/htup_details.h"
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
@@ -29,8 +32,8 @@
 
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
-#define FLOW_MATCHES 4
-#define FLOW_COMPARES 8		 /* it may take a ctid for the identity of a row */
+#define FLOW_RETURNS 4	/* in a result column of type tid or tid[]; FLOW_SHOWS is any other way */
+#define FLOW_COMPARES 8 /* it may take a ctid for the identity of a row */
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
 
@@ -41,8 +44,18 @@ typedef struct Examination
 	int condition_depth; /* above 0, it only decides which rows the statement uses */
 	const Node *result;	 /* the current entry's expression, if it is only returned or stored */
 	int flags;
-	List *inputs; /* the expressions at which tuple IDs enter */
+	List *inputs; /* the expressions at which tuple IDs enter; in a list, a temporary column */
 } Examination;
+
+bool tid_is_type(Oid type)
+{
+	return type == TIDOID || type == TIDARRAYOID;
+}
+
+bool tid_is_page_bound(const ItemPointerData *tid)
+{
+	return tid->ip_posid < FirstOffsetNumber || tid->ip_posid > MaxHeapTuplesPerPage;
+}
 
 static bool is_ctid(const Node *node)
 {
@@ -69,8 +82,7 @@ static bool is_value(const Node *node)
 
 static bool is_tid(const Node *node)
 {
-	return node != NULL && is_value(node) &&
-		   (exprType(node) == TIDOID || exprType(node) == TIDARRAYOID);
+	return node != NULL && is_value(node) && tid_is_type(exprType(node));
 }
 
 static bool is_tid_argument(Node *node, void *context)
@@ -110,6 +122,23 @@ static bool computes_tids(const RangeTblEntry *source)
 								   : source->rtekind != RTE_RELATION;
 }
 
+static bool is_plain_temporary_table(const RangeTblEntry *source)
+{
+	return source->rtekind == RTE_RELATION && source->relkind == RELKIND_RELATION &&
+		   get_rel_persistence(source->relid) == RELPERSISTENCE_TEMP &&
+		   !has_subclass(source->relid);
+}
+
+static void add_input_column(Var *var, const RangeTblEntry *source, Examination *exam)
+{
+	Var *column = copyObject(var);
+
+	column->varno = (int) source->relid;
+	exam->inputs =
+		lappend(exam->inputs,
+				is_plain_temporary_table(source) ? (Node *) list_make1(column) : (Node *) var);
+}
+
 static void examine_column(Var *var, Examination *exam)
 {
 	const Query *query = list_nth(exam->queries, (int) var->varlevelsup);
@@ -121,15 +150,7 @@ static void examine_column(Var *var, Examination *exam)
 		exam->flags |= FLOW_COMPARES;
 	}
 	else if (is_tid((Node *) var) && !is_ctid((Node *) var) && !computes_tids(source))
-		exam->inputs = lappend(exam->inputs, var);
-}
-
-static bool is_order_test(const Node *node)
-{
-	Oid opno = IsA(node, OpExpr) ? ((const OpExpr *) node)->opno : InvalidOid;
-
-	return opno == TIDLessOperator || opno == TIDLessEqOperator || opno == TIDGreaterOperator ||
-		   opno == TIDGreaterEqOperator;
+		add_input_column(var, source, exam);
 }
 
 static bool depends_on_rows(Node *node, void *context)
@@ -161,8 +182,6 @@ static void examine_value(Node *node, Examination *exam)
 
 	if (takes_tid && (is_opaque || !(gives_tid || is_test_or_count(node))))
 		note_conversion(exam);
-	if (takes_tid && exprType(node) == BOOLOID && !is_order_test(node) && !IsA(node, NullTest))
-		exam->flags |= FLOW_MATCHES;
 	if (takes_tid && (is_opaque || !only_passes_tids(node, exam)))
 		exam->flags |= FLOW_COMPARES;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
@@ -196,6 +215,14 @@ static bool is_result(const TargetEntry *entry, const Examination *exam)
 			(query->commandType != CMD_SELECT && !list_member_ptr(query->returningList, entry)));
 }
 
+static bool is_returned(const TargetEntry *entry, const Examination *exam)
+{
+	const Query *query = linitial(exam->queries);
+
+	return list_length(exam->queries) == 1 &&
+		   (query->commandType == CMD_SELECT || list_member_ptr(query->returningList, entry));
+}
+
 static void examine_entry(TargetEntry *entry, Examination *exam)
 {
 	const Query *query = linitial(exam->queries);
@@ -208,7 +235,7 @@ static void examine_entry(TargetEntry *entry, Examination *exam)
 	exam->is_in_result = is_result(entry, exam);
 	exam->result = exam->is_in_result && !is_key ? (Node *) entry->expr : NULL;
 	if (exam->is_in_result && is_tid((Node *) entry->expr))
-		exam->flags |= FLOW_SHOWS;
+		exam->flags |= is_returned(entry, exam) ? FLOW_RETURNS : FLOW_SHOWS;
 	(void) examine((Node *) entry->expr, exam);
 	exam->is_in_result = false;
 }
@@ -222,6 +249,39 @@ static void examine_aggregate(Aggref *aggregate, Examination *exam)
 	foreach (cell, aggregate->args)
 		(void) examine((Node *) lfirst_node(TargetEntry, cell)->expr, exam);
 	(void) examine((Node *) list_make2(aggregate->aggdirectargs, aggregate->aggfilter), exam);
+}
+
+/* If the expression casts a tuple ID to text, return that tuple ID. */
+static Node *find_printed_tid(Node *node)
+{
+	Node *argument = IsA(node, CoerceViaIO) ? (Node *) ((CoerceViaIO *) node)->arg : NULL;
+
+	return argument != NULL && exprType(argument) == TIDOID ? argument : NULL;
+}
+
+static bool compares_printed_tids(const Node *node)
+{
+	const OpExpr *test = (const OpExpr *) node;
+
+	return IsA(node, OpExpr) && test->opno == TextEqualOperator &&
+		   (find_printed_tid(linitial(test->args)) != NULL ||
+			find_printed_tid(lsecond(test->args)) != NULL);
+}
+
+/* Such a test is equivalent to one on tuple IDs. */
+static void examine_printed_tids(OpExpr *test, Examination *exam)
+{
+	ListCell *cell;
+
+	exam->flags |= FLOW_COMPARES;
+	foreach (cell, test->args)
+	{
+		Node *tid = find_printed_tid(lfirst(cell));
+
+		if (tid == NULL)
+			exam->inputs = lappend(exam->inputs, lfirst(cell));
+		(void) examine(tid != NULL ? tid : lfirst(cell), exam);
+	}
 }
 
 /* The planner can inline such a function, whose query is then part of the plan. */
@@ -243,6 +303,8 @@ static bool examine(Node *node, Examination *exam)
 		examine_entry((TargetEntry *) node, exam);
 	else if (IsA(node, Aggref))
 		examine_aggregate((Aggref *) node, exam);
+	else if (compares_printed_tids(node))
+		examine_printed_tids((OpExpr *) node, exam);
 	else if (IsA(node, FromExpr))
 	{
 		exam->condition_depth++;
@@ -308,15 +370,22 @@ static bool get_value(const Node *node, ParamListInfo parameters, NullableDatum 
 	return given->ptype == parameter->paramtype;
 }
 
-static void add_array(TidFlow *flow, Datum array)
+List *tid_list_values(NullableDatum value, Oid type)
 {
-	ArrayIterator elements = array_create_iterator(DatumGetArrayTypeP(array), 0, NULL);
+	List *tids = NIL;
+	ArrayIterator elements;
 	NullableDatum element;
 
+	if (value.isnull)
+		return NIL;
+	if (type == TIDOID)
+		return list_make1(DatumGetPointer(value.value));
+	elements = array_create_iterator(DatumGetArrayTypeP(value.value), 0, NULL);
 	while (array_iterate(elements, &element.value, &element.isnull))
 		if (!element.isnull)
-			flow->known = lappend(flow->known, DatumGetPointer(element.value));
+			tids = lappend(tids, DatumGetPointer(element.value));
 	array_free_iterator(elements);
+	return tids;
 }
 
 /* tidin() would raise an error for text that the statement may never cast. */
@@ -352,13 +421,10 @@ static bool add_input(TidFlow *flow, const Node *input, ParamListInfo parameters
 	type = exprType(input);
 	if (value.isnull)
 		return true;
-	if (type == TIDOID)
-		flow->known = lappend(flow->known, DatumGetPointer(value.value));
-	else if (type == TIDARRAYOID)
-		add_array(flow, value.value);
-	else
+	if (!tid_is_type(type))
 		return (type == TEXTOID || type == VARCHAROID) &&
 			   add_text(flow, TextDatumGetCString(value.value));
+	flow->known = list_concat(flow->known, tid_list_values(value, type));
 	return true;
 }
 
@@ -376,9 +442,9 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
 	/* Without a result, the ctid is in an inlined function. */
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
-	TidFlow flow = {.shows = (flags & FLOW_SHOWS) != 0,
-					.converts = (flags & FLOW_CONVERTS) != 0,
-					.matches = (flags & FLOW_MATCHES) != 0};
+	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
+					.only_returns = (flags & FLOW_SHOWS) == 0,
+					.converts = (flags & FLOW_CONVERTS) != 0};
 	const ListCell *cell;
 
 	flow.is_safe_across_shards =
@@ -387,9 +453,27 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 		 (flags & (FLOW_WITHIN_SHARD | FLOW_CONVERTS)) == FLOW_WITHIN_SHARD);
 	for_each_from(cell, examined, 1)
 	{
-		flow.brings_unknown |=
-			!add_input(&flow, lfirst(cell), parameters) &&
-			!add_input(&flow, estimate_input(lfirst(cell), parameters), parameters);
+		if (IsA(lfirst(cell), List))
+			flow.temporary_columns = list_concat(flow.temporary_columns, lfirst(cell));
+		else
+			flow.brings_unknown |=
+				!add_input(&flow, lfirst(cell), parameters) &&
+				!add_input(&flow, estimate_input(lfirst(cell), parameters), parameters);
 	}
 	return flow;
+}
+
+static bool is_tid_parameter(Node *node, void *context)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, is_tid_parameter, context, 0);
+	return (IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXTERN && is_tid(node)) ||
+		   expression_tree_walker(node, is_tid_parameter, context);
+}
+
+bool tid_flow_has_parameter(Query *query)
+{
+	return is_tid_parameter((Node *) query, NULL);
 }

@@ -16,14 +16,16 @@
 #include "nodes/params.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
+#include "storage/itemptr.h"
 
 typedef struct TidFlow
 {
-	bool shows;			 /* a ctid, or a value computed from it, may outlive the statement */
-	bool converts;		 /* the statement may compare such a computed value itself */
-	bool matches;		 /* it tests tuple IDs other than by order */
-	List *known;		 /* the ItemPointers that it is given as constants and parameters */
-	bool brings_unknown; /* it may get other tuple IDs, for example from a table */
+	bool shows;				 /* a ctid, or a value computed from it, may outlive the statement */
+	bool only_returns;		 /* ... but only in a result column of type tid or tid[] */
+	bool converts;			 /* the statement may compare such a computed value itself */
+	List *known;			 /* the ItemPointers that it is given as constants and parameters */
+	List *temporary_columns; /* further ones: Vars whose varno is the OID of a temporary table */
+	bool brings_unknown;	 /* it may get still others, for example from a permanent table */
 	/* It only shows ctids, or compares them within one shard (tid_match.h). */
 	bool is_safe_across_shards;
 } TidFlow;
@@ -34,5 +36,14 @@ extern List *tid_flow_examine(Query *query);
 extern void tid_flow_attach(PlannedStmt *plan, List *examined);
 /* The flow of one execution of a plan that names a ctid. */
 extern TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters);
+/* Whether the query has a parameter of type tid, such as NEW.ctid in a trigger. */
+extern bool tid_flow_has_parameter(Query *query);
+
+/* Whether the type is tid or tid[]. */
+extern bool tid_is_type(Oid type);
+/* The ItemPointers in a value of such a type. They point into the value. */
+extern List *tid_list_values(NullableDatum value, Oid type);
+/* Whether no row can have this tuple ID. */
+extern bool tid_is_page_bound(const ItemPointerData *tid);
 
 #endif

@@ -11,7 +11,6 @@
 #include "cursors.h"
 #include "failover.h"
 #include "request.h"
-#include "table_search.h"
 #include "schema.h"
 #include "view.h"
 
@@ -36,10 +35,10 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-static void identify_replica(StringInfo request, StringInfo reply);
+static void serve_nothing(StringInfo request, StringInfo reply);
 
 static const RemoteHandler handlers[REMOTE_SERVICES] = {
-	[REMOTE_SERVICE_NONE] = identify_replica,
+	[REMOTE_SERVICE_NONE] = serve_nothing,
 	[REMOTE_SERVICE_STORAGE] = storage_serve,
 	[REMOTE_SERVICE_SCHEMA] = branch_schema_serve,
 	[REMOTE_SERVICE_SNAPSHOT] = branch_view_serve,
@@ -125,12 +124,8 @@ void branch_decline(void)
 	status = REMOTE_NOT_HERE;
 }
 
-/* Tuple IDs keep their meaning while these values stay the same (session/read_tids.c). */
-static void identify_replica(StringInfo request, StringInfo reply)
+static void serve_nothing(StringInfo request, StringInfo reply)
 {
-	(void) table_search_declines(false); /* the transaction can no longer leave this replica */
-	pq_sendint32(reply, nodedb_shared->incarnation);
-	pq_sendint64(reply, replicas_changed_at(branch_request.group));
 }
 
 /* A role that exists only on the coordinator's node gets no privilege here, as in an applier. */

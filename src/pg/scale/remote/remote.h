@@ -63,7 +63,7 @@ extern void remote_release(void);
 /* branch/serve.c has a handler for each. The numbers are on the wire. */
 typedef enum RemoteService
 {
-	REMOTE_SERVICE_NONE = 0, /* the reply has new watermarks, and identifies the replica */
+	REMOTE_SERVICE_NONE = 0, /* the reply has only new watermarks */
 	REMOTE_SERVICE_STORAGE = 1,
 	REMOTE_SERVICE_SCHEMA = 2,
 	REMOTE_SERVICE_SNAPSHOT = 3,
