@@ -84,6 +84,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	remote_analyze_utility,		/* fetches the statistics of remote tables after ANALYZE */
 	type_oids_utility,			/* gives new types the OIDs in the command's record */
 	transaction_limits_utility, /* protects the limits that an administrator has stored */
+	maintenance_locks_utility,	/* locks each table that the command rebuilds on all nodes */
 	earlier_utility,
 };
 

@@ -66,6 +66,7 @@ extern UtilityHook drain_exit_utility;
 extern UtilityHook foreign_utility;
 extern UtilityHook index_maintenance_utility;
 extern UtilityHook largeobject_utility;
+extern UtilityHook maintenance_locks_utility;
 extern UtilityHook maintenance_utility;
 extern UtilityHook notify_utility;
 extern UtilityHook read_deferred_utility;

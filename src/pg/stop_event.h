@@ -28,6 +28,7 @@
  *             database-named     ... it is prepared, named and marked, which is not committed
  *             database-hidden    DROP DATABASE has hidden the database, which is not committed
  *             indexes-listing    the search for indexes that are set aside has its snapshot, and has looked at no file
+ *             before-unlink      an applier has committed and released its locks, and has not deleted the files that it dropped
  *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed
  *   builder   shards-copied      of a table that is being distributed: the rows of the first pass are copied
  *             shards-locked      ... and it is locked: last moment before the last pass

@@ -33,24 +33,25 @@ static void at_xact(XactEvent event, void *arg)
 	bulk_applier_at_xact(event);
 	parallel_applier_at_xact(event);
 
-	walsender_at_xact(event);		 /* learns at login whether the database is replicated */
-	retry_at_xact(event);			 /* discards a cancel request that came too late */
-	catalog_guard_at_xact(event);	 /* refuses direct changes of catalogs */
-	largeobject_at_xact(event);		 /* refuses changes of large objects that were not captured */
-	moves_at_xact(event);			 /* checks a schema change against tables that are moving */
-	move_state_at_xact(event);		 /* publishes a data group's new phase */
-	drain_exit_at_xact(event);		 /* notes that the session is between two transactions */
-	role_relay_at_xact(event);		 /* commits changes of roles through the home database */
-	database_cleanup_at_xact(event); /* starts the worker that drops hidden databases */
-	gather_at_xact(event);			 /* drops the remote rows that a schema change has gathered */
-	index_concurrent_at_xact(event); /* has a concurrent index build started */
-	shards_at_xact(event);			 /* lets the shard builder continue */
-	notify_at_xact(event);			 /* completes UNLISTEN */
-	advisory_at_xact(event);		 /* refuses advisory locks that C code has taken */
-	sequence_direct_at_xact(event);	 /* refuses values that C code drew from a local sequence */
-	ordered_at_xact(event);			 /* returns unused values of ordered sequences */
-	sequence_names_at_xact(event);	 /* makes the holder forget names that have changed */
-	staged_at_xact(event);			 /* publishes the transaction's sequence leases */
+	walsender_at_xact(event);		  /* learns at login whether the database is replicated */
+	retry_at_xact(event);			  /* discards a cancel request that came too late */
+	catalog_guard_at_xact(event);	  /* refuses direct changes of catalogs */
+	largeobject_at_xact(event);		  /* refuses changes of large objects that were not captured */
+	moves_at_xact(event);			  /* checks a schema change against tables that are moving */
+	move_state_at_xact(event);		  /* publishes a data group's new phase */
+	drain_exit_at_xact(event);		  /* notes that the session is between two transactions */
+	role_relay_at_xact(event);		  /* commits changes of roles through the home database */
+	database_cleanup_at_xact(event);  /* starts the worker that drops hidden databases */
+	gather_at_xact(event);			  /* drops the remote rows that a schema change has gathered */
+	index_concurrent_at_xact(event);  /* has a concurrent index build started */
+	shards_at_xact(event);			  /* lets the shard builder continue */
+	notify_at_xact(event);			  /* completes UNLISTEN */
+	advisory_at_xact(event);		  /* refuses advisory locks that C code has taken */
+	sequence_direct_at_xact(event);	  /* refuses values that C code drew from a local sequence */
+	ordered_at_xact(event);			  /* returns unused values of ordered sequences */
+	sequence_names_at_xact(event);	  /* makes the holder forget names that have changed */
+	staged_at_xact(event);			  /* publishes the transaction's sequence leases */
+	maintenance_locks_at_xact(event); /* keeps the table lock of VACUUM FULL across a commit */
 
 	/* This proposes the transaction and waits for its turn. After the commit, it ends the turn. */
 	session_at_xact(event);
@@ -87,6 +88,8 @@ void transaction_end_install(void)
 {
 	RegisterXactCallback(at_xact, NULL);
 	RegisterSubXactCallback(at_subxact, NULL);
+	/* This lets later transactions begin while an applier still deletes files. */
+	RegisterResourceReleaseCallback(turnstile_at_resource_release, NULL);
 	/* This delays the commit's result, so it must run after the locks have been released. */
 	RegisterResourceReleaseCallback(throttle_at_resource_release, NULL);
 }

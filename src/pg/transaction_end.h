@@ -27,6 +27,7 @@ extern void index_concurrent_at_xact(XactEvent event);
 extern void largeobject_at_xact(XactEvent event);
 extern void local_writers_at_xact(XactEvent event);
 extern void locality_at_xact(XactEvent event);
+extern void maintenance_locks_at_xact(XactEvent event);
 extern void move_state_at_xact(XactEvent event);
 extern void moves_at_xact(XactEvent event);
 extern void notify_at_xact(XactEvent event);
@@ -68,5 +69,7 @@ extern void value_names_at_subxact(SubXactEvent event, SubTransactionId mine);
 
 extern void throttle_at_resource_release(ResourceReleasePhase phase, bool is_commit,
 										 bool is_top_level, void *arg);
+extern void turnstile_at_resource_release(ResourceReleasePhase phase, bool is_commit,
+										  bool is_top_level, void *arg);
 
 #endif

@@ -10,10 +10,12 @@ import subprocess
 import time
 from typing import Iterator
 
-from harness import Cluster, equal, fails, fixture, main, needs, poll, same_everywhere, setup, test
+from harness import (Cluster, equal, fails, fixture, long_test, main, needs, poll, same_everywhere,
+                     setup, test)
 from cluster import BIN
 from pq import Connection
-from scenario import SKIP_LOCKS, Session, overtake, release, stopped, wait_until_blocked
+from scenario import (SKIP_LOCKS, Session, local, overtake, release, stop_applier, stopped,
+                      wait_until_blocked)
 from stuck import alone
 from workers import stop_when_idle
 from unprepared import unprepared
@@ -21,46 +23,133 @@ import untidy
 
 setup(nodes=3, conf=["max_prepared_transactions = 1"])
 
-HOLDS = """SELECT 1 FROM pg_locks WHERE pid = $1 AND relation = 'stock'::regclass AND granted
-    AND mode IN ('ShareLock', 'AccessExclusiveLock')"""
 APPLIER_WAITS = """SELECT 1 FROM pg_stat_activity
     WHERE backend_type = 'nodedb applier' AND wait_event_type = 'Lock'"""
 
 
-@test
-def maintenance_ends_beside_writers(c: Cluster) -> None:
-    """An index whose function sleeps in one session: REINDEX takes as long as wanted."""
-    c.execute(1, """CREATE FUNCTION nap(int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
-        PERFORM pg_sleep(coalesce(nullif(current_setting('test.nap', true), ''), '0')::float);
-        RETURN $1; END $$""")
-    c.execute(1, "CREATE TABLE stock (id int PRIMARY KEY, k int)")
-    c.execute(1, "INSERT INTO stock SELECT g, 0 FROM generate_series(1, 4) g")
-    c.execute(1, "CREATE INDEX nap ON stock (nap(id))")
+@fixture
+def gated_index(c: Cluster) -> None:
+    """A session named "held" cannot build the index of keep.stock while `gate` is locked."""
+    c.execute(1, "SET nodedb.replicate_ddl = off; CREATE VIEW gate AS SELECT")
+    c.execute(1, """CREATE FUNCTION pass(int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
+            IF current_setting('application_name') = 'held' THEN PERFORM FROM public.gate; END IF;
+            RETURN $1; END $$;
+        CREATE SCHEMA keep;
+        CREATE TABLE keep.shelf (id int PRIMARY KEY, k int, note text);
+        CREATE TABLE keep.goods (id int PRIMARY KEY, k int) PARTITION BY RANGE (id);
+        CREATE TABLE keep.stock PARTITION OF keep.goods DEFAULT;
+        CREATE INDEX ON keep.stock (pass(id));
+        INSERT INTO keep.shelf VALUES (1, 0);
+        INSERT INTO keep.stock VALUES (1, 0);
+        ALTER TABLE keep.shelf CLUSTER ON shelf_pkey;
+        ALTER TABLE keep.stock CLUSTER ON stock_pkey""")
     c.wait_caught_up()
-    # After a local rebuild, REINDEX INDEX would run on all nodes, because nap() reads a setting.
-    commands = ("REINDEX INDEX nap", "VACUUM FULL stock", "CLUSTER stock USING stock_pkey",
-                "REINDEX TABLE stock")
-    with c.connect(1) as one, c.connect(2) as two:
-        for command in commands:
-            one.execute("SET test.nap = '0.3'")
-            one.send(command)
-            poll("the lock", lambda: c.value(1, HOLDS, one.pid))
-            two.execute("UPDATE stock SET k = k + 1 WHERE id = 1")
-            poll("an applier that waits", lambda: c.value(1, APPLIER_WAITS))
-            one.result()
-        c.execute(1, "REINDEX INDEX nap")
-        one.execute("SET nodedb.maintenance_wait = 50")
-        for command in commands:
-            one.send(command)
-            poll("the lock", lambda: c.value(1, HOLDS, one.pid))
-            two.execute("UPDATE stock SET k = k + 1 WHERE id = 1")
-            equal("nodedb.maintenance_wait" in str(fails("57014", one.result)), True, command)
-        one.execute("RESET nodedb.maintenance_wait")
-        one.execute("SET test.nap = '0'")
-        for command in ("REINDEX TABLE CONCURRENTLY stock", "ANALYZE stock", "VACUUM stock"):
-            two.execute("UPDATE stock SET k = k + 1 WHERE id = 1")
-            one.execute(command)
-    same_everywhere(c, "stock")
+
+
+@contextlib.contextmanager
+def held_at_gate(c: Cluster, command: str, *settings: str) -> Iterator[Session]:
+    with Session(c, 1, "SET application_name = held", *settings) as session:
+        with Session(c, 1, "BEGIN; LOCK TABLE gate") as gate:
+            session.start(command)
+            poll(command + " at the gate", lambda: local(
+                c, 1, "SELECT 1 FROM pg_locks WHERE relation = 'gate'::regclass AND NOT granted"),
+                interval=0.02)
+            yield session
+            gate.execute("ROLLBACK")
+        session.end()
+
+
+def check_that_only_writers_wait(c: Cluster, *commands: str) -> None:
+    for command in commands:
+        with Session(c, 2) as writer:
+            with held_at_gate(c, command) as session:
+                wait_until_blocked(c, writer.start("UPDATE keep.stock SET k = k + 1"), session)
+                c.execute(3, "UPDATE keep.shelf SET k = k + 1")
+                c.execute(1, "UPDATE keep.shelf SET k = k + 1")
+                equal(c.value(3, "SELECT count(*) FROM keep.stock"), "1")
+            equal((session.outcome, writer.end()), ("ok", "ok"), command)
+    same_everywhere(c, "keep.stock", "keep.shelf")
+
+
+@test
+def maintenance_delays_only_the_writers_of_its_table(c: Cluster) -> None:
+    check_that_only_writers_wait(
+        c, "REINDEX TABLE keep.stock", "REINDEX SCHEMA keep", "CLUSTER",
+        "VACUUM (FULL, ANALYZE) keep.shelf, keep.goods", "DO 'BEGIN CLUSTER keep.stock; END'")
+
+
+@long_test
+def maintenance_of_a_database_locks_one_table_at_a_time(c: Cluster) -> None:
+    files = """SELECT pg_relation_filenode(oid) FROM pg_class
+        WHERE relname IN ('shelf_pkey', 'stock_pkey') OR relname = 'pg_proc_oid_index'
+            AND current_setting('server_version_num')::int < 160000"""
+    for command in ("REINDEX DATABASE " + c.database, "VACUUM FULL"):
+        before = set(c.execute(1, files))
+        check_that_only_writers_wait(c, command)
+        equal(before & set(c.execute(1, files)), set(), command)
+    check_that_only_writers_wait(c, "REINDEX TABLE keep.goods", "VACUUM FULL keep.stock",
+                                 "CLUSTER keep.goods USING goods_pkey")
+
+
+@test
+def maintenance_follows_privileges_and_options(c: Cluster) -> None:
+    file = "SELECT pg_relation_filenode('keep.shelf_pkey')"
+    c.execute(1, "CREATE ROLE keeper; GRANT USAGE ON SCHEMA keep TO keeper")
+    with Session(c, 2, "BEGIN; UPDATE keep.shelf SET k = 0") as writer, c.connect(1) as one:
+        before = one.value(file)
+        one.execute("VACUUM (FULL, SKIP_LOCKED) keep.shelf")
+        equal("lock not available" in one.notices[-1], True)
+        one.execute("SET lock_timeout = 50")
+        fails("55P03", one.execute, "VACUUM FULL keep.shelf")
+        fails("55P03", one.execute, "ALTER TABLE keep.shelf SET TABLESPACE pg_default")
+        fails("55P03", one.execute, "REINDEX TABLE " + one.value(
+            "SELECT reltoastrelid::regclass FROM pg_class WHERE relname = 'shelf'"))
+        one.execute("RESET lock_timeout; SET ROLE keeper")
+        one.execute("VACUUM FULL keep.shelf")
+        equal("skipping" in one.notices[-1], True)
+        for command in ("REINDEX TABLE keep.shelf", "REINDEX SCHEMA keep", "CLUSTER keep.shelf"):
+            fails("42501", one.execute, command)
+        writer.execute("COMMIT")
+        equal(one.value(file), before)
+        c.execute(1, "ALTER SCHEMA keep OWNER TO keeper")
+        one.execute("REINDEX SCHEMA keep")
+        equal((one.value(file) != before, one.value("SELECT current_user")), (True, "keeper"))
+
+
+@test
+def a_canceled_vacuum_releases_its_table(c: Cluster) -> None:
+    with held_at_gate(c, "VACUUM FULL keep.stock") as session:
+        c.execute(1, "SELECT pg_cancel_backend($1)", session.pid)
+        equal(session.end(), "57014")
+        c.execute(2, "UPDATE keep.stock SET k = k + 1")
+        c.execute(1, "UPDATE keep.stock SET k = k + 1")
+
+
+@test
+def maintenance_without_a_cluster_lock_blocks_the_applier_for_a_limited_time(c: Cluster) -> None:
+    with held_at_gate(c, "VACUUM FULL keep.stock", SKIP_LOCKS) as session:
+        c.execute(2, "UPDATE keep.stock SET k = k + 1")
+        poll("an applier that waits", lambda: local(c, 1, APPLIER_WAITS))
+    equal(session.outcome, "ok")
+    with held_at_gate(c, "REINDEX TABLE keep.stock", SKIP_LOCKS,
+                      "SET nodedb.maintenance_wait = 50") as session:
+        c.execute(2, "UPDATE keep.stock SET k = k + 1")
+        equal((session.end(), "nodedb.maintenance_wait" in str(session.error)), ("57014", True))
+
+
+@test
+def nothing_waits_while_a_node_deletes_dropped_files(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE dropped (id int PRIMARY KEY)")
+    stop_applier(c, 2, "before-unlink")
+    c.execute(1, "DROP TABLE dropped")
+    stop_applier(c, 2, "")
+    poll("the bulk applier", lambda: local(c, 2, """SELECT 1 FROM nodedb.stop_events
+        JOIN pg_stat_activity USING (pid) WHERE backend_type LIKE '%bulk%'"""))
+    for node in (1, 2):
+        c.execute(node, "UPDATE keep.shelf SET k = $1", node)
+        equal(c.value(2, "SELECT k FROM keep.shelf"), str(node))
+    equal(c.value(2, "SELECT to_regclass('dropped')"), None)
+    release(c, 2, "before-unlink")
 
 
 @test

@@ -600,6 +600,15 @@ static bool is_struck(uint64 ticket)
 	return struck;
 }
 
+/* Whether the ticket has committed and sent its invalidations. Its files may not be deleted yet. */
+static bool is_finished(uint64 ticket)
+{
+	if (pg_atomic_read_u64(&nodedb_shared->turn) == ticket)
+		return false;
+	pg_read_barrier();
+	return pg_atomic_read_u64(&nodedb_shared->applier_committing) != ticket;
+}
+
 /*
  * At the turnstile, the bulk applier gets the turn: it finishes and commits, or says that it has given up, and then the ticket is as any other. No
  * transaction is open here meanwhile: nothing of what it may need to wait for is ours.
@@ -619,8 +628,9 @@ static void apply_by_bulk(uint64 first)
 		bulk_drop(b);
 	else
 		bulk_give_turn(b, first);
-	while (pg_atomic_read_u32(&b->state) == BULK_TURN ||
-		   pg_atomic_read_u32(&b->state) == BULK_DROPPED)
+	while ((pg_atomic_read_u32(&b->state) == BULK_TURN ||
+			pg_atomic_read_u32(&b->state) == BULK_DROPPED) &&
+		   !is_finished(first))
 	{
 		long visit_ms = visits_serve();
 

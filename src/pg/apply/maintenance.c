@@ -1,11 +1,12 @@
 /*
  * maintenance.c: limits how long maintenance commands can block the applier.
  *
- * In PostgreSQL, writers wait for VACUUM FULL, CLUSTER and REINDEX. Writers on other nodes do not
- * wait. The applier waits instead, and so do this node's commits and strong reads. A command may
- * therefore block the applier for nodedb.maintenance_wait on each table. It is then canceled with
- * an error that explains why. The default is below that of nodedb.commit_timeout, so that waiting
- * clients do not time out first.
+ * Normally the writers of all nodes wait for VACUUM FULL, CLUSTER and REINDEX
+ * (ddl/maintenance_locks.c). They do not if the node is not ready, the cluster's lock was lost, or
+ * the table is a catalog. The applier then waits instead, and so do this node's commits and strong
+ * reads. A command may block the applier for nodedb.maintenance_wait on each table. It is then
+ * canceled with an error that explains why. The default is below that of nodedb.commit_timeout, so
+ * that waiting clients do not time out first.
  *
  * PostgreSQL itself cancels autovacuum for a process that has waited for deadlock_timeout, and
  * autovacuum's truncation checks for waiters. If a worker still blocks the applier after
@@ -78,16 +79,17 @@ pg_noreturn static void raise_stopped(Node *stmt)
 {
 	const char *what = GetCommandTagName(CreateCommandTag(stmt));
 
-	ereport(ERROR,
-			(errcode(ERRCODE_QUERY_CANCELED),
-			 errmsg("%s was canceled because it blocked changes from other nodes for longer than "
-					"nodedb.maintenance_wait",
-					what),
-			 errdetail("Other nodes wrote to a table that the command had locked. This node cannot "
-					   "apply any changes while it waits for that lock."),
-			 errhint("Run the command when the table is not being written to, or increase "
-					 "nodedb.maintenance_wait in this session (-1 means no limit) if this node's "
-					 "clients can wait that long. REINDEX CONCURRENTLY does not block changes.")));
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_QUERY_CANCELED),
+		 errmsg("%s was canceled because it blocked changes from other nodes for longer than "
+				"nodedb.maintenance_wait",
+				what),
+		 errdetail("Other nodes wrote to a table that the command had locked on this node only. "
+				   "This node cannot apply any changes while it waits for that lock."),
+		 errhint("Run the command when the table is not being written to, or increase "
+				 "nodedb.maintenance_wait in this session (-1 means no limit) if this node's "
+				 "clients can wait that long. REINDEX CONCURRENTLY does not block changes.")));
 }
 
 void maintenance_utility(UtilityCall *call)

@@ -348,14 +348,6 @@ note_lock(RangeVar *rel, LOCKMODE mode)
 		}
 }
 
-static void
-lock_for_maintenance(RangeVar *rel)
-{
-	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
-		ddl_lock_for_maintenance(rel);
-	note_lock(rel, AccessExclusiveLock);
-}
-
 /* The lock is held. What else excludes writers (REINDEX, CLUSTER, VACUUM) is an affair of the node. */
 static void
 ship_locks(LockStmt *stmt)
@@ -433,11 +425,11 @@ note_others(Node *stmt)
 			}
 		case T_ReindexStmt:
 			if (IsTransactionBlock())
-				lock_for_maintenance(((ReindexStmt *) stmt)->relation);
+				note_lock(((ReindexStmt *) stmt)->relation, AccessExclusiveLock);
 			break;
 		case T_ClusterStmt:
 			if (IsTransactionBlock())
-				lock_for_maintenance(((ClusterStmt *) stmt)->relation);
+				note_lock(((ClusterStmt *) stmt)->relation, AccessExclusiveLock);
 			break;
 		case T_VacuumStmt:
 			if (IsTransactionBlock())

@@ -12,14 +12,10 @@
  * With CONCURRENTLY, the nodes' builders rebuild the index first (index_concurrent.c). The schema
  * change then has work only on a node that was left out, for example because it was down.
  *
- * The local REINDEX of a partitioned table or index runs as one command per partition. PostgreSQL
- * would first collect SHARE locks on all partitions, even with CONCURRENTLY. It would then block the
- * applier on one partition while it waits for a writer of another, who waits for the applier.
- *
  * Invariants:
  * 1. The schema change comes first, so no failure leaves its effect on this node alone.
  * 2. It commits at once if the command is a transaction of its own, so the local work that follows
- *    blocks no other node.
+ *    blocks no other schema change.
  */
 #include "index_maintenance.h"
 
@@ -32,8 +28,6 @@
 #include "state/member/cluster_version.h"
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
-#include "locks/tables.h"
-#include "session/session.h"
 #include "util/process_mode.h"
 #include "util/relation_name.h"
 #include "util/rights.h"
@@ -50,7 +44,6 @@
 #include "commands/defrem.h"
 #include "common/string.h"
 #include "miscadmin.h"
-#include "nodes/makefuncs.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
 #include "utils/acl.h"
@@ -82,7 +75,7 @@ static void run_schema_change(const char *text)
 }
 
 /* PostgreSQL expects the snapshot of the portal when it begins the command. */
-static void commit_and_begin(void)
+void index_maintenance_commit(void)
 {
 	MemoryContext caller = CurrentMemoryContext;
 
@@ -256,7 +249,7 @@ static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 		}
 		is_done |= rebuild_everywhere(index, role, "") && index == only;
 		if (may_commit)
-			commit_and_begin();
+			index_maintenance_commit();
 	}
 	return is_done;
 }
@@ -286,99 +279,13 @@ void index_maintenance_utility(UtilityCall *call)
 		utility_next(call);
 }
 
-/* ---- REINDEX of partitions ---- */
-
-static Oid table_of(Oid relid)
-{
-	char relkind = get_rel_relkind(relid);
-
-	return relkind == RELKIND_INDEX || relkind == RELKIND_PARTITIONED_INDEX
-			   ? IndexGetRelation(relid, true)
-			   : relid;
-}
-
-/* Whether the user may run a REINDEX that names this table or index. */
-static bool may_reindex(Oid relid)
-{
-	Oid table = table_of(relid);
-	FormData_pg_class form;
-	bool missing = false;
-
-	return nodedb_pg_class(table, &form) &&
-		   (has_privs_of_role(GetUserId(), form.relowner) ||
-			pg_class_aclcheck_ext(table, GetUserId(), ACL_MAINTAIN, &missing) == ACLCHECK_OK) &&
-		   object_aclcheck(NamespaceRelationId, form.relnamespace, GetUserId(), ACL_USAGE) ==
-			   ACLCHECK_OK;
-}
-
-/* The named relation and all below it, or NIL unless it is replicated and partitioned. */
-static List *find_partition_tree(const ReindexStmt *stmt)
-{
-	Oid relid =
-		stmt->relation != NULL ? RangeVarGetRelid(stmt->relation, NoLock, true) : InvalidOid;
-	char relkind =
-		stmt->kind == REINDEX_OBJECT_INDEX ? RELKIND_PARTITIONED_INDEX : RELKIND_PARTITIONED_TABLE;
-
-	if (get_rel_relkind(relid) != relkind || ddl_relation_scope(relid) != DDL_CLUSTER ||
-		!may_reindex(relid))
-		return NIL;
-	return find_all_inheritors(relid, NoLock, NULL);
-}
-
-/* A partition may have been dropped since it was listed. */
-static void reindex_partition(UtilityCall call, Oid relid, void (*run)(UtilityCall *call))
-{
-	MemoryContext context =
-		AllocSetContextCreate(CurrentMemoryContext, "nodedb maintenance", ALLOCSET_DEFAULT_SIZES);
-	MemoryContext caller = MemoryContextSwitchTo(context);
-	FormData_pg_class form;
-
-	if (nodedb_pg_class(relid, &form) && RELKIND_HAS_STORAGE(form.relkind))
-	{
-		call.pstmt = copyObject(call.pstmt);
-		castNode(ReindexStmt, call.pstmt->utilityStmt)->relation =
-			makeRangeVar(get_namespace_name(form.relnamespace), NameStr(form.relname), -1);
-		run(&call);
-	}
-	MemoryContextSwitchTo(caller);
-	MemoryContextDelete(context);
-	commit_and_begin();
-}
-
 void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call))
 {
-	bool is_top_level = call->context == PROCESS_UTILITY_TOPLEVEL;
-	/* PostgreSQL refuses a partitioned relation in a transaction block. */
-	List *tree = IsInTransactionBlock(is_top_level)
-					 ? NIL
-					 : find_partition_tree(castNode(ReindexStmt, call->pstmt->utilityStmt));
-	bool may_name_all = true;
-	ListCell *cell;
-
 	/* The schema change is not classified as one if its name no longer means the index. */
 	if (OidIsValid(rebuilding) && call->source == running_text)
-	{
 		has_lost_name = true;
-		return;
-	}
-	foreach (cell, tree)
-		may_name_all &= may_reindex(lfirst_oid(cell));
-	if (list_length(tree) > 1 && may_name_all)
-	{
-		foreach (cell, tree)
-			reindex_partition(*call, lfirst_oid(cell), run);
-		return;
-	}
-	/*
-	 * Only the whole command may rebuild another role's partitions. It takes the SHARE locks on all
-	 * nodes, so that the applier has nothing to wait for.
-	 */
-	foreach (cell, tree)
-	{
-		session_before_utility();
-		(void) table_locks_acquire(table_of(lfirst_oid(cell)), ShareLock, TABLE_LOCK_QUEUE);
-	}
-	run(call);
+	else
+		run(call);
 }
 
 /* ---- CLUSTER ---- */
@@ -408,7 +315,7 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 		has_changed = true;
 	}
 	if (has_changed && may_commit)
-		commit_and_begin();
+		index_maintenance_commit();
 }
 
 bool index_maintenance_replicate(const Node *stmt, bool is_top_level)

@@ -17,10 +17,9 @@
 extern bool index_maintenance_replicate(const Node *stmt, bool is_top_level);
 /* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
 extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
-/*
- * Runs a node-local REINDEX through `run`, once for each partition if it names a partitioned table
- * or index. In that case it commits after each partition, as PostgreSQL does.
- */
+/* Runs a node-local REINDEX through `run`. */
 extern void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call));
+/* Commits the transaction of a command that is not in a transaction block, and begins another. */
+extern void index_maintenance_commit(void);
 
 #endif

@@ -233,19 +233,6 @@ void ddl_lock_as_taken(const DdlCommand *c)
 	}
 }
 
-void ddl_lock_for_maintenance(RangeVar *name)
-{
-	ObjectAddress object = {RelationRelationId,
-							name != NULL ? RangeVarGetRelid(name, NoLock, true) : InvalidOid};
-	Oid relid = OidIsValid(object.objectId) ? ddl_owning_table(&object) : InvalidOid;
-
-	if (!OidIsValid(relid) || !nodedb_relid_is_distributed(relid) ||
-		!object_ownercheck(RelationRelationId, relid, GetUserId()))
-		return;
-	session_before_utility();
-	(void) table_locks_acquire(relid, ExclusiveLock, TABLE_LOCK_QUEUE);
-}
-
 /* ---- LOCK TABLE ---- */
 
 static bool needs_all_nodes(const LockStmt *stmt)

@@ -17,9 +17,6 @@ extern void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid);
 /* After it has run: PostgreSQL may have taken stronger locks than expected. */
 extern void ddl_lock_as_taken(const DdlCommand *c);
 
-/* Before REINDEX or CLUSTER in a transaction block, which keeps its local lock until it ends. */
-extern void ddl_lock_for_maintenance(RangeVar *name);
-
 /* Before and after LOCK TABLE runs on this node. The second also locks remote tables in branches. */
 extern void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel);
 extern void ddl_lock_tables_of_views(const LockStmt *stmt);

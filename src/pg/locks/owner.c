@@ -57,6 +57,8 @@ static struct
 	bool skip_decided;
 	bool skips;
 	bool insists;
+	bool passes_on;		/* the next transaction inherits the locks */
+	bool has_inherited; /* it has locks that are not listed */
 	bool asked;			/* the leader has been asked for one of the locks */
 	uint32 revocations; /* LockShared.revocations before the first lock */
 	uint32 last_number;
@@ -374,13 +376,27 @@ static bool uses_several_groups(void)
 	return count > 1;
 }
 
+void lock_owner_pass_to_next_transaction(void)
+{
+	owner.passes_on = true;
+}
+
 void lock_owner_end(LockEnd how)
 {
 	lock_waiting_end();
+	if (owner.passes_on && how == LOCK_END_NOTHING_PROPOSED)
+	{
+		owner.passes_on = false;
+		owner.has_inherited = true;
+		owner.count = owner.capacity = 0;
+		owner.locks = NULL;
+		owner.modes = NULL;
+		return;
+	}
 	if (owner.id != 0 && how == LOCK_END_UNKNOWN)
 		(void) push_to_groups(owner.groups, (LockEvent){.kind = LOCK_EVENT_ABANDON});
 	else if (owner.id != 0 && how == LOCK_END_NOTHING_PROPOSED)
-		push_release(owner.groups, 1, UINT32_MAX, owner.count > 0);
+		push_release(owner.groups, 1, UINT32_MAX, owner.count > 0 || owner.has_inherited);
 	else if (owner.id != 0)
 	{
 		(void) push_to_groups(owner.remote_groups, (LockEvent){.kind = LOCK_EVENT_COMMITTED,

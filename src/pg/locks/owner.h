@@ -50,6 +50,12 @@ extern void lock_owner_pass(NdGroupId group);
 /* Before a proposal: its commit releases the locks. Counter 0: it was refused, and they stay. */
 extern void lock_owner_committing(uint64 counter);
 
+/*
+ * Call this while a transaction without changes commits, and begin another one at once. The locks
+ * then last until that one ends. They are no longer listed, so lock_owner_has() does not find them.
+ */
+extern void lock_owner_pass_to_next_transaction(void);
+
 typedef enum LockEnd
 {
 	LOCK_END_NOTHING_PROPOSED, /* nothing of the transaction commits through the log */

@@ -40,6 +40,7 @@ typedef struct TableRequest
 {
 	Oid relid;
 	LOCKMODE mode;
+	LOCKMODE local_mode; /* at least as strong */
 	TableLockWait wait;
 	LockSpec spec;
 	TableLockNote note;
@@ -156,10 +157,10 @@ static bool try_to_finish(TableRequest *request)
 {
 	if (!is_pinned(request) && !is_ready(request))
 		return false;
-	lock_locally(request, request->mode);
+	lock_locally(request, request->local_mode);
 	if (is_ready(request))
 		return true;
-	UnlockRelationOid(request->relid, request->mode);
+	UnlockRelationOid(request->relid, request->local_mode);
 	return false;
 }
 
@@ -183,7 +184,7 @@ static void finish_without_waiting(TableRequest *request, uint64 index)
 	{
 		latch_sleep(POLL_MS, wait_events[WAIT_LOCK_LEADER]);
 	}
-	if (!ConditionalLockRelationOid(request->relid, request->mode))
+	if (!ConditionalLockRelationOid(request->relid, request->local_mode))
 		raise_busy(request);
 }
 
@@ -259,9 +260,9 @@ static void pause_politely(int attempts)
 	}
 }
 
-bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
+static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, TableLockWait wait)
 {
-	TableRequest request = {.relid = relid, .mode = mode, .wait = wait};
+	TableRequest request = {.relid = relid, .mode = mode, .local_mode = local_mode, .wait = wait};
 
 	if (lock_owner_policy() == LOCK_POLICY_NONE || !describe_request(&request))
 		return false;
@@ -282,4 +283,14 @@ bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
 	lock_waiting_end();
 	AcceptInvalidationMessages();
 	return true;
+}
+
+bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
+{
+	return acquire_in_modes(relid, mode, mode, wait);
+}
+
+bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
+{
+	return acquire_in_modes(relid, ExclusiveLock, local_mode, wait);
 }

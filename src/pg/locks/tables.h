@@ -26,6 +26,8 @@ typedef enum TableLockWait
  * this transaction has created. Returns true if it has taken a lock.
  */
 extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
+/* The same in EXCLUSIVE mode, except that this node's lock may be ACCESS EXCLUSIVE. */
+extern bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait);
 /* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
 extern LOCKMODE table_locks_local_mode(Oid relid);
 

@@ -20,7 +20,10 @@
 
 #include "state/worker/database_workers.h"
 #include "state/replica/snapshot_history.h"
+#include "state/worker/workers.h"
 #include "shmem.h"
+#include "stop_event.h"
+#include "transaction_end.h"
 #include "util/idle_cores.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
@@ -260,6 +263,35 @@ static void add_to_counter(pg_atomic_uint64 *counter, uint64 amount)
 	pg_atomic_write_u64(counter, pg_atomic_read_u64(counter) + amount);
 }
 
+static uint64 left_ticket; /* the first ticket of the commit that this process is finishing, or 0 */
+
+/*
+ * PostgreSQL has sent the commit's invalidations before it releases the locks, and deletes the files
+ * of dropped and rewritten relations only afterward. That takes as long as the files are large and
+ * many, so readers (wait.c) and the applier do not wait for it.
+ */
+void turnstile_at_resource_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level,
+								   void *arg)
+{
+	uint64 ticket = left_ticket;
+
+	if (ticket == 0 || phase != RESOURCE_RELEASE_LOCKS || !is_top_level)
+		return;
+	left_ticket = 0;
+	if (pg_atomic_read_u64(&nodedb_shared->applier_committing) != ticket)
+		return;
+	(void) pg_atomic_compare_exchange_u64(&nodedb_shared->applier_committing, &ticket, 0);
+	if (worker_own_kind() == WORKER_BULK_APPLIER)
+	{
+		PGPROC *applier = nodedb_replaying_applier();
+
+		if (applier != NULL)
+			SetLatch(&applier->procLatch);
+		nodedb_wake(&nodedb_shared->raft_latch);
+	}
+	STOP_EVENT("before-unlink");
+}
+
 void turnstile_leave(uint64 first, uint64 next)
 {
 	TurnstileHandover kind = spun_until == first ? TURNSTILE_SPUN : TURNSTILE_SLEPT;
@@ -267,6 +299,7 @@ void turnstile_leave(uint64 first, uint64 next)
 	uint64 now = monotonic_ns();
 	Holder holder;
 
+	left_ticket = first;
 	if (began != 0)
 	{
 		add_to_counter(&turnstile->handovers[kind], 1);
