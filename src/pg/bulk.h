@@ -86,11 +86,14 @@ struct NodedbBulk
 	bool		retired;		/* it has exited between two transactions, so the raft worker may start a successor */
 };
 
-/* The last one takes no large transactions, so a schema change never waits for them. */
+/* Large transactions get at most nodedb.bulk_appliers of them, so these are left for schema changes (raft_worker/bulk_pool.h). */
+#define BULK_FOR_PREPARATIONS 16
+#define BULK_COUNT_MAX (BULK_APPLIERS_MAX + BULK_FOR_PREPARATIONS)
+
 static inline int
 bulk_count(void)
 {
-	return nodedb_bulk_appliers + 1;
+	return nodedb_bulk_appliers + BULK_FOR_PREPARATIONS;
 }
 
 /* If the process is a bulk applier that prepares a schema change, this names the origin's backend and returns true. */

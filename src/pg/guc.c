@@ -528,10 +528,10 @@ static const Setting settings[] = {
 	 "the same time.",
 	 "A transaction is large if its changes exceed about 2 MB. Each large transaction gets a "
 	 "background worker, which starts to apply the changes before the transaction commits. If no "
-	 "worker is free, this node applies the changes only after the commit. All later commits on "
-	 "this node must then wait until those changes are applied. Set the value to at least the "
-	 "number of bulk loads that you run concurrently.",
-	 INT_VALUE(&nodedb_bulk_appliers, 4, 0, BULK_APPLIERS_MAX)},
+	 "worker is free, COMMIT waits for one. Set the value to at least the number of bulk loads "
+	 "and index builds that you run concurrently. With 0, this node applies large transactions "
+	 "only after their commit, and all later commits on this node must wait for that.",
+	 INT_VALUE(&nodedb_bulk_appliers, 8, 0, BULK_APPLIERS_MAX)},
 	{"nodedb.apply_batch", PGC_SIGHUP, 0,
 	 "Sets how many transactions from other nodes this node may combine into one local "
 	 "transaction when it applies them.",

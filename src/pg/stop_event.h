@@ -13,6 +13,7 @@
  *             snapshot-taken     a cluster snapshot is taken and applied here, but not materialized
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
  *             branches-released  the bases of remote groups are known, and the branches roll back
+ *             before-ask         the chunks are in the log, the other nodes have not been asked about them
  *             before-propose     the write set is encoded, nothing is in the log
  *             proposed           the raft worker has the request; the verdict is open
  *             granted            the verdict is "commit": the ticket is ours, no ledger row yet

@@ -259,6 +259,55 @@ def idle_transaction_gives_its_bulk_applier_to_a_commit(c):
     expect(c, before, 2, 1)
 
 
+def await_queue(c, node, origin, log_start):
+    text = "a commit of node %d is waiting for a bulk applier" % origin
+    poll(text, lambda: text in c.log(node)[log_start:], SECONDS, 0.05)
+
+
+@test
+def a_commit_waits_for_a_free_bulk_applier(c):
+    make(c, TABLE.format("holds"), TABLE.format("waits"))
+    before, log_start = counters(c), len(c.log(2))
+    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as holder:
+        holder.start(INSERT.format("holds"))
+        stopped(c, 1, "before-propose", holder.pid)
+        with Session(c, 1, "SET nodedb.bulk_wait = 900") as waiter:
+            waiter.start(INSERT.format("waits"))
+            await_queue(c, 2, 1, log_start)
+            c.execute(2, "COMMENT ON SCHEMA public IS 'needs none of them'")
+            equal(waiter.busy(), True)
+            release(c, 1, "before-propose")
+            equal([holder.end(), waiter.end()], ["ok", "ok"])
+    expect(c, before, 2, 0, "waits")
+
+
+@long_test
+def commits_that_hold_each_others_bulk_appliers_finish(c):
+    """Each of three transactions would get one node's bulk applier, and wait for another's."""
+    make(c, *(TABLE.format("ring_%d" % i) for i in range(4)))
+    before = [applied(c, i) for i in c]
+    starts = {i: len(c.log(i)) for i in c}
+    with Session(c, 3, "SET nodedb.stop_at = 'before-propose'") as holder, \
+            Session(c, 2, "SET nodedb.stop_at = 'before-ask'") as youngest, \
+            Session(c, 1) as oldest, Session(c, 3) as middle:
+        holder.start(INSERT.format("ring_0"))
+        stopped(c, 3, "before-propose", holder.pid)
+        youngest.start(INSERT.format("ring_2"))
+        stopped(c, 2, "before-ask", youngest.pid)
+        oldest.start(INSERT.format("ring_1"))
+        await_queue(c, 2, 1, starts[2])
+        middle.start(INSERT.format("ring_3"))
+        await_queue(c, 1, 3, starts[1])
+        release(c, 2, "before-ask")
+        release(c, 3, "before-propose")
+        equal([one.end() for one in (holder, oldest, middle, youngest)], ["ok"] * 4)
+    equal("node 2 gives up its bulk applier to one of node 1" in c.log(3)[starts[3]:], True)
+    idle(c)
+    equal([applied(c, i) - old for i, old in zip(c, before)], [3, 3, 2], "none at its turn")
+    for i in range(4):
+        same_everywhere(c, "ring_%d" % i)
+
+
 @long_test
 def idle_transaction_does_not_retain_the_log(c):
     make(c, TABLE.format("filler"))

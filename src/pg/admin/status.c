@@ -170,12 +170,12 @@ static void show_groups(StringInfo out)
 		for (uint32 i = 0; i < s->sequencer.n_replicas; i++)
 			appendStringInfo(out, " %u", s->sequencer.replicas[i]);
 	}
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 	{
 		NodedbBulk *b = &nodedb_bulks[i];
 		BulkState bulk = (BulkState) pg_atomic_read_u32(&b->state);
 
-		if (bulk == BULK_OPEN || bulk == BULK_TURN)
+		if ((bulk == BULK_OPEN || bulk == BULK_TURN) && pg_atomic_read_u32(&b->n_pieces) > 0)
 			appendStringInfo(out,
 							 "\nlarge transaction of node %u \"%s\": %u of %u MB received so far "
 							 "are applied",

@@ -18,7 +18,7 @@
  * An early chunk (session/commit_chunks.c) has a base of its own, sampled when the origin held the locks of all records up to that chunk's end. The argument holds for each
  * such prefix, because the origin keeps those locks until it has proposed. If it releases some by a rollback to a savepoint, its TXN names other chunks.
  *
- * A schema change among it is replayed ahead as well. Its reservation stands below b (docs/internals/rules.md, "Several data groups"), and from there to its end no other schema change and no change of the tables that
+ * A schema change among it is replayed ahead as well. Its reservation stands below b (docs/internals/rules.md, "Several data groups"), and from there to its end no schema change that could alter its result and no change of the tables that
  * it reserved commits: so the catalogs here at b, and those tables, are what it will find at its turn. What it locks without a reservation (CASCADE) is as any lock, below. Sessions of this
  * node wait for these tables from then on, as those of the origin do. With several data groups all of its body is in one group's log (capture/parts.h), so that the base of
  * its pieces says nothing about tables of the others. It is then replayed only at the origin's request, which has a base for each group.
@@ -42,7 +42,7 @@
  * What if ... it is killed: as invariant 4. The applier ends while it has the turn: the next one finds the ticket, and waits for the same state. The node
  * restarts: pieces above what its tables hold are gathered again when the first of them is among these; else the applier replays all. Two large transactions
  * conflict: the second waits for the first's rows until that ends, and then its own TXN is refused. All bulk appliers are at work: a further
- * transaction is replayed in its turn. The log is damaged at a piece: it gives up, and the applier finds the same and says so.
+ * transaction waits before its commit (raft_worker/bulk_pool.h). The log is damaged at a piece: it gives up, and the applier finds the same and says so.
  */
 #include "bulk.h"
 #include "bulk_prepare.h"
@@ -510,6 +510,16 @@ retire(void)
 	proc_exit(0);
 }
 
+/* The home database keeps one process. */
+static bool
+stays_when_idle(void)
+{
+	for (NodedbBulk *b = nodedb_bulks; b < mine; b++)
+		if (b->pid != 0 && b->database == DATABASE_ID_HOME)
+			return false;
+	return my_database == DATABASE_ID_HOME;
+}
+
 void
 nodedb_bulk_main(Oid database, MemoryContext context)
 {
@@ -541,7 +551,7 @@ nodedb_bulk_main(Oid database, MemoryContext context)
 		else
 		{
 			bool		scarce = worker_slots_for_optional() < 0;
-			int			timeout = my_database != DATABASE_ID_HOME || scarce ? WL_TIMEOUT : 0;
+			int			timeout = !stays_when_idle() || scarce ? WL_TIMEOUT : 0;
 
 			if (WaitLatch(MyLatch, WL_LATCH_SET | timeout | WL_EXIT_ON_PM_DEATH, scarce ? SCARCE_IDLE_MS : DATABASE_WORKER_IDLE_MS, PG_WAIT_EXTENSION) & WL_TIMEOUT)
 				retire();

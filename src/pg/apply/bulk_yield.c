@@ -205,7 +205,7 @@ bool bulk_yield_table(const LOCKTAG *tag, LOCKMODE mode)
 {
 	bool any = false;
 
-	for (int i = 0; i < nodedb_bulk_appliers; i++)
+	for (int i = 0; i < bulk_count(); i++)
 	{
 		PGPROC *proc = find_early_process(&nodedb_bulks[i]);
 		int pid = proc != NULL ? proc->pid : 0;

@@ -4,7 +4,7 @@
 #ifndef NODEDB_RAFT_WORKER_BULK_H
 #define NODEDB_RAFT_WORKER_BULK_H
 
-#include "bulk.h"
+#include "bulk_pool.h"
 #include "node/node.h"
 
 /* Call this when the node has been created. */
@@ -17,18 +17,16 @@ extern uint32 bulk_of(const NodeDelivery *d);
 extern void bulk_turn(void);
 /* For node_prepared(). */
 extern uint64 bulk_prepared(NdGroupId group);
-/* Now and then: processes that are gone. */
-extern void bulk_mind(void);
 
 /* ---- for prepare_replica.c ---- */
 
 /*
- * From now on, the transaction is not replayed as a large one. If a bulk applier already works on exactly these chunks of group 1, it gets the request and is returned.
+ * From now on, the claim's transaction is not replayed as a large one. If a bulk applier already works on exactly these chunks of group 1, the claim gets it.
  */
-extern NodedbBulk *bulk_take_over(TxnId txn, const uint64 *chunks, uint32 count, const BulkRequest *request);
-/* Returns a bulk applier that has no pieces yet, or NULL if none is available or, with may_wait, a better one will be. Sets *lacks_process if no worker slot is free. */
-extern NodedbBulk *bulk_open_prepared(TxnId txn, Oid database, const BulkRequest *request, bool may_wait, bool *lacks_process);
-/* Stop a bulk applier that no ticket will name. */
-extern void bulk_release(NodedbBulk *b);
+extern void bulk_take_over(BulkClaim *claim, const uint64 *chunks, uint32 count);
+/* The claim of a large transaction, or NULL. */
+extern BulkClaim *bulk_find_claim(TxnId txn);
+/* The same, but only if it has pieces left to replay before its turn. */
+extern BulkClaim *bulk_find_unfinished(TxnId txn);
 
 #endif

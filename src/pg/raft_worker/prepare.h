@@ -23,6 +23,7 @@ typedef struct PrepareProgress
 	uint64 sampled_ms;
 	uint64 advanced_ms;
 	uint64 used_ns; /* CPU time at the last sample */
+	bool is_locked; /* it had been waiting for a lock for a while then */
 } PrepareProgress;
 
 /* The CPU time that a process has used, or 0 if it is not known. */
@@ -35,7 +36,8 @@ extern uint64 prepare_progress_idle_ms(PrepareProgress *progress, const NodedbBu
 
 /* Like prepare_origin_turn(). Returns true if it must be called again in a moment. */
 extern bool prepare_replica_turn(uint64 now_ms);
-extern void prepare_replica_take_question(NdNodeId from, uint64 counter, NdReader *message);
+extern void prepare_replica_take_question(NdNodeId from, PrepareMessage kind, uint64 counter,
+										  NdReader *message);
 /* For bulk_delivered(). */
 extern void prepare_replica_delivered(const NodeDelivery *d);
 /* This transaction commits. Returns the bulk applier that has prepared it, or NULL. */

@@ -7,6 +7,7 @@
  * 2. Only a node's latest answer counts. A node whose bulk applier has rolled back is working again.
  * 3. The decision waits for every ready node that answers. It waits for another node only if the
  *    majority needs it.
+ * 4. A question about rows waits for every node that makes progress or waits for a bulk applier.
  */
 #include "worker.h"
 
@@ -19,6 +20,9 @@
 #include "state/member/serving.h"
 #include "util/monotonic.h"
 
+#include "lib/ilist.h"
+#include "utils/memutils.h"
+
 #define REPEAT_MS 100
 
 typedef struct Peer
@@ -26,53 +30,62 @@ typedef struct Peer
 	NdNodeId node;
 	bool answered;
 	uint64 heard_ms;
+	uint64 advanced_ms;
 	PrepareAnswer answer;
 } Peer;
 
-/* A copy of the backend's question, which it may withdraw at any time. */
-static struct
+/* A copy of a backend's question, which it may withdraw at any time. */
+typedef struct Asking
 {
-	TxnId txn; /* counter 0: there is none */
-	bool has_chunks;
-	Latch *latch;
-	uint64 digest;
-	int patience_ms;
-	uint32 len;
-	uint8 bytes[PREPARE_QUESTION_BYTES_MAX];
+	dlist_node node;
+	PrepareQuestion question;
 	uint64 began_ms;
 	uint64 repeat_ms;
 	bool changed; /* an answer has arrived since the last attempt to decide */
-} question;
+	Peer peers[RAFT_MEMBERS_MAX];
+	uint32 peer_count;
+	uint8 bytes[FLEXIBLE_ARRAY_MEMBER];
+} Asking;
 
-static Peer peers[RAFT_MEMBERS_MAX];
-static uint32 peer_count;
+static dlist_head askings = DLIST_STATIC_INIT(askings); /* in TopMemoryContext until they end */
 static NodeMember members[RAFT_MEMBERS_MAX];
 static uint32 member_count;
 
 /* A new peer replaces the last one if members have come and gone until the array is full. */
-static Peer *get_peer(NdNodeId node)
+static Peer *get_peer(Asking *a, NdNodeId node)
 {
-	for (uint32 i = 0; i < peer_count; i++)
-		if (peers[i].node == node)
-			return &peers[i];
-	peer_count = Min(peer_count + 1, RAFT_MEMBERS_MAX);
-	peers[peer_count - 1] = (Peer){.node = node, .heard_ms = question.began_ms};
-	return &peers[peer_count - 1];
+	for (uint32 i = 0; i < a->peer_count; i++)
+		if (a->peers[i].node == node)
+			return &a->peers[i];
+	a->peer_count = Min(a->peer_count + 1, RAFT_MEMBERS_MAX);
+	a->peers[a->peer_count - 1] =
+		(Peer){.node = node, .heard_ms = a->began_ms, .advanced_ms = a->began_ms};
+	return &a->peers[a->peer_count - 1];
 }
 
 void prepare_origin_take_answer(NdNodeId from, uint64 counter, NdReader *message)
 {
 	PrepareAnswer answer;
-	Peer *peer;
+	dlist_iter iter;
 
-	if (counter == 0 || counter != question.txn.counter ||
-		!preparation_read_answer(message, &answer))
+	if (!preparation_read_answer(message, &answer))
 		return;
-	peer = get_peer(from);
-	peer->answered = true;
-	peer->heard_ms = monotonic_ms();
-	peer->answer = answer;
-	question.changed = true;
+	dlist_foreach (iter, &askings)
+	{
+		Asking *a = dlist_container(Asking, node, iter.cur);
+		Peer *peer;
+
+		if (a->question.txn.counter != counter)
+			continue;
+		peer = get_peer(a, from);
+		peer->answered = true;
+		peer->heard_ms = monotonic_ms();
+		if (answer.result != peer->answer.result || answer.item != peer->answer.item ||
+			answer.wait == PREPARE_WAITS_FOR_APPLIER)
+			peer->advanced_ms = peer->heard_ms;
+		peer->answer = answer;
+		a->changed = true;
+	}
 }
 
 bool prepare_is_open(TxnId txn, bool has_chunks)
@@ -94,27 +107,27 @@ static bool is_asked(const NodeMember *member)
 	return member->node != nodedb_shared->self && !member->witness;
 }
 
-static bool agrees(const NodeMember *member)
+static bool agrees(Asking *a, const NodeMember *member)
 {
 	const PrepareAnswer *answer;
 
 	if (!is_asked(member))
 		return true;
-	answer = &get_peer(member->node)->answer;
+	answer = &get_peer(a, member->node)->answer;
 	return answer->result == PREPARE_AT_TURN ||
-		   (answer->result == PREPARE_YES && answer->digest == question.digest);
+		   (answer->result == PREPARE_YES && answer->digest == a->question.digest);
 }
 
-static bool refuses(const NodeMember *member)
+static bool refuses(Asking *a, const NodeMember *member)
 {
-	uint8 result = get_peer(member->node)->answer.result;
+	uint8 result = get_peer(a, member->node)->answer.result;
 
-	return !agrees(member) && (result == PREPARE_NO || result == PREPARE_YES);
+	return !agrees(a, member) && (result == PREPARE_NO || result == PREPARE_YES);
 }
 
-static bool is_working(const NodeMember *member, uint64 now_ms)
+static bool is_working(Asking *a, const NodeMember *member, uint64 now_ms)
 {
-	const Peer *peer = get_peer(member->node);
+	const Peer *peer = get_peer(a, member->node);
 	MemberHealth health;
 
 	return is_asked(member) && peer->answer.result == PREPARE_WORKING &&
@@ -124,15 +137,21 @@ static bool is_working(const NodeMember *member, uint64 now_ms)
 }
 
 /* A node's answer is more recent than its health report. */
-static bool is_ready(const NodeMember *member)
+static bool is_ready(Asking *a, const NodeMember *member)
 {
-	const Peer *peer = get_peer(member->node);
+	const Peer *peer = get_peer(a, member->node);
 	MemberHealth health;
 
 	if (peer->answered)
 		return peer->answer.ready;
 	return node_member_health(rw.node, member->node, &health) &&
 		   member_health_reason(&health) == SERVING_READY;
+}
+
+static bool is_replaying_rows(Asking *a, const NodeMember *member, uint64 now_ms)
+{
+	return is_working(a, member, now_ms) && (member->role == RAFT_VOTER || is_ready(a, member)) &&
+		   now_ms < get_peer(a, member->node)->advanced_ms + a->question.patience_ms;
 }
 
 /* ---- majorities ---- */
@@ -146,7 +165,7 @@ static bool has_replica(const NodeGroupReplicas *replicas, NdNodeId node)
 }
 
 /* Returns a member that keeps the group from having a majority, or NULL if it has one. */
-static const NodeMember *find_missing_member(NdGroupId group)
+static const NodeMember *find_missing_member(Asking *a, NdGroupId group)
 {
 	bool on_some_nodes = group != PLACEMENT_DEFAULT && node_is_partial(rw.node);
 	const NodeMember *missing = NULL;
@@ -162,9 +181,9 @@ static const NodeMember *find_missing_member(NdGroupId group)
 											  : member->role != RAFT_VOTER)
 			continue;
 		all++;
-		if (agrees(member))
+		if (agrees(a, member))
 			agreeing++;
-		else if (missing == NULL || refuses(member))
+		else if (missing == NULL || refuses(a, member))
 			missing = member;
 	}
 	return 2 * agreeing > all ? NULL : missing;
@@ -172,106 +191,158 @@ static const NodeMember *find_missing_member(NdGroupId group)
 
 /* ---- the decision ---- */
 
-static void decide(PrepareOutcome outcome, const NodeMember *member, NdGroupId group)
+static Preparation *backend_of(const Asking *a)
 {
+	return &preparations->slots[a->question.slot];
+}
+
+static void decide(Asking *a, PrepareOutcome outcome, const NodeMember *member, NdGroupId group)
+{
+	Preparation *preparation = backend_of(a);
+
 	preparation->outcome = outcome;
 	preparation->group = group;
 	if (member != NULL)
 	{
 		strlcpy(preparation->node, member->name, sizeof(preparation->node));
-		preparation->answer = get_peer(member->node)->answer;
+		preparation->answer = get_peer(a, member->node)->answer;
 	}
 	pg_write_barrier();
-	pg_atomic_write_u64(&preparation->decided, question.txn.counter);
-	SetLatch(question.latch);
-	question.txn.counter = 0;
+	pg_atomic_write_u64(&preparation->decided, a->question.number);
+	SetLatch(a->question.latch);
 }
 
-static void try_to_decide(uint64 now_ms)
+static void try_to_decide(Asking *a, uint64 now_ms)
 {
 	bool ready_works = false;
 	bool any_works = false;
 
-	if (!prepare_is_open(question.txn, question.has_chunks))
+	if (!prepare_is_open(a->question.txn, a->question.has_chunks))
 	{
-		decide(PREPARE_CANCELED, NULL, 0);
+		decide(a, PREPARE_CANCELED, NULL, 0);
 		return;
 	}
 	for (const NodeMember *member = members; member < members + member_count; member++)
 	{
-		if (refuses(member) && is_ready(member))
+		if (refuses(a, member) && is_ready(a, member))
 		{
-			decide(PREPARE_REFUSED, member, 0);
+			decide(a, PREPARE_REFUSED, member, 0);
 			return;
 		}
-		any_works |= is_working(member, now_ms);
-		ready_works |= is_working(member, now_ms) && is_ready(member);
+		any_works |= is_working(a, member, now_ms);
+		ready_works |= is_working(a, member, now_ms) && is_ready(a, member);
 	}
 	if (ready_works)
 		return;
 	for (NdGroupId group = 1; group < raft_worker_groups(); group++)
 	{
-		const NodeMember *missing = find_missing_member(group);
+		const NodeMember *missing = find_missing_member(a, group);
 
 		if (missing == NULL)
 			continue;
-		if (!any_works && refuses(missing))
-			decide(PREPARE_REFUSED, missing, 0);
-		else if (!any_works && now_ms >= question.began_ms + question.patience_ms)
-			decide(PREPARE_NO_MAJORITY, missing, group);
+		if (!any_works && refuses(a, missing))
+			decide(a, PREPARE_REFUSED, missing, 0);
+		else if (!any_works && now_ms >= a->began_ms + a->question.patience_ms)
+			decide(a, PREPARE_NO_MAJORITY, missing, group);
 		return;
 	}
-	decide(PREPARE_AGREED, NULL, 0);
+	decide(a, PREPARE_AGREED, NULL, 0);
+}
+
+/* Invariant 4. */
+static void try_to_decide_on_rows(Asking *a, uint64 now_ms)
+{
+	for (const NodeMember *member = members; member < members + member_count; member++)
+		if (is_replaying_rows(a, member, now_ms))
+			return;
+	decide(a, PREPARE_AGREED, NULL, 0);
 }
 
 /* ---- asking ---- */
 
-/* Returns false if the backend has withdrawn the question meanwhile. */
-static bool copy_question(uint64 counter, uint64 now_ms)
+/* Without memory, the question stays in the inbox until the next iteration. */
+static void empty_inbox(uint64 now_ms)
 {
+	Asking *a;
+
+	if (pg_atomic_read_u32(&preparations->inbox_state) != PREPARE_INBOX_FULL)
+		return;
 	pg_read_barrier();
-	question.txn = preparation->txn;
-	question.has_chunks = preparation->has_chunks;
-	question.latch = preparation->latch;
-	question.digest = preparation->digest;
-	question.patience_ms = preparation->patience_ms;
-	question.len = Min(preparation->question_len, PREPARE_QUESTION_BYTES_MAX);
-	memcpy(question.bytes, preparation->question, question.len);
-	question.began_ms = question.repeat_ms = now_ms;
-	peer_count = 0;
-	pg_read_barrier();
-	return pg_atomic_read_u64(&preparation->asked) == counter;
+	a = MemoryContextAllocExtended(TopMemoryContext, sizeof(Asking) + preparations->question.len,
+								   MCXT_ALLOC_NO_OOM);
+	if (a == NULL)
+		return;
+	a->question = preparations->question;
+	a->began_ms = a->repeat_ms = now_ms;
+	a->changed = false;
+	a->peer_count = 0;
+	memcpy(a->bytes, preparations->bytes, a->question.len);
+	dlist_push_tail(&askings, &a->node);
+	(void) pg_atomic_exchange_u32(&preparations->inbox_state, PREPARE_INBOX_EMPTY);
 }
 
-static void send_question(void)
+static void send_question(const Asking *a)
 {
 	/* The other nodes can start only when they know that the chunks and bases are committed. */
 	node_feed_spares(rw.node);
 	node_tell_commit(rw.node);
 	for (const NodeMember *member = members; member < members + member_count; member++)
 		if (is_asked(member))
-			(void) node_message_send(rw.node, member->node, WIRE_SERVICE_BULK, question.bytes,
-									 question.len);
+			(void) node_message_send(rw.node, member->node, WIRE_SERVICE_BULK, a->bytes,
+									 a->question.len);
+}
+
+static uint8 find_wait(Asking *a, uint64 now_ms)
+{
+	uint8 wait = PREPARE_WAITS_FOR_NOTHING;
+
+	for (const NodeMember *member = members; member < members + member_count; member++)
+		if (is_working(a, member, now_ms))
+			wait = Max(wait, get_peer(a, member->node)->answer.wait);
+	return wait;
+}
+
+static bool is_awaited(const Asking *a)
+{
+	return pg_atomic_read_u64(&backend_of(a)->asked) == a->question.number &&
+		   pg_atomic_read_u64(&backend_of(a)->decided) != a->question.number;
+}
+
+static void serve_asking(Asking *a, uint64 now_ms)
+{
+	uint8 wait;
+
+	a->changed = false;
+	member_count = Min(node_members(rw.node, members, RAFT_MEMBERS_MAX), RAFT_MEMBERS_MAX);
+	wait = find_wait(a, now_ms);
+	/* An outdated wait could cost the transaction a bulk applier that has finished. */
+	if (now_ms >= a->repeat_ms || wait < a->bytes[PREPARE_WAIT_OFFSET])
+	{
+		a->repeat_ms = now_ms + REPEAT_MS;
+		a->bytes[PREPARE_WAIT_OFFSET] = wait;
+		send_question(a);
+	}
+	if (a->question.kind == PREPARE_ROWS_QUESTION)
+		try_to_decide_on_rows(a, now_ms);
+	else
+		try_to_decide(a, now_ms);
 }
 
 void prepare_origin_turn(uint64 now_ms)
 {
-	uint64 counter = pg_atomic_read_u64(&preparation->asked);
+	dlist_mutable_iter iter;
 
-	if (counter == 0 || counter == pg_atomic_read_u64(&preparation->decided) ||
-		(counter != question.txn.counter && !copy_question(counter, now_ms)))
+	empty_inbox(now_ms);
+	dlist_foreach_modify (iter, &askings)
 	{
-		question.txn.counter = 0;
-		return;
+		Asking *a = dlist_container(Asking, node, iter.cur);
+
+		if (is_awaited(a) && rw.transport != NULL && (now_ms >= a->repeat_ms || a->changed))
+			serve_asking(a, now_ms);
+		if (!is_awaited(a))
+		{
+			dlist_delete(&a->node);
+			pfree(a);
+		}
 	}
-	if (rw.transport == NULL || (now_ms < question.repeat_ms && !question.changed))
-		return;
-	question.changed = false;
-	member_count = Min(node_members(rw.node, members, RAFT_MEMBERS_MAX), RAFT_MEMBERS_MAX);
-	if (now_ms >= question.repeat_ms)
-	{
-		question.repeat_ms = now_ms + REPEAT_MS;
-		send_question();
-	}
-	try_to_decide(now_ms);
 }

@@ -6,8 +6,9 @@
  * none. A process that sleeps on purpose is woken, so it uses some unless it is stalled too.
  *
  * Invariants:
- * 1. A wait for a session's lock counts as progress, because it would delay a single server too. A
- *    wait for an applier does not, and neither does a wait for a lock that is held only during I/O.
+ * 1. A wait for a session's lock counts as progress, because it would delay a single server too. So
+ *    does a wait for another preparation. A wait for any other applier does not, and neither does a
+ *    wait for a lock that is held only during I/O.
  * 2. A wrong verdict only leaves the node out of one preparation.
  */
 #include "prepare.h"
@@ -17,11 +18,13 @@
 #include "storage/procarray.h"
 #include "utils/array.h"
 #include "utils/fmgrprotos.h"
+#include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
 #include <time.h>
 
 #define SAMPLE_MS 500
+#define LOCKED_FROM_MS 1000
 #define WAIT_CLASS_MASK 0xFF000000U
 
 uint64 prepare_progress_cpu_ns(int pid)
@@ -34,11 +37,27 @@ uint64 prepare_progress_cpu_ns(int pid)
 	return (uint64) used.tv_sec * 1000000000 + (uint64) used.tv_nsec;
 }
 
+static bool is_preparing(int pid)
+{
+	for (NodedbBulk *b = nodedb_bulks; b < nodedb_bulks + bulk_count(); b++)
+		if (b->pid == pid && pg_atomic_read_u32(&b->state) == BULK_OPEN)
+			return b->prepares;
+	return false;
+}
+
 static bool is_applier(int pid)
 {
 	WorkerKind kind = worker_kind_of(pid);
 
-	return kind == WORKER_APPLIER || kind == WORKER_BULK_APPLIER;
+	return kind == WORKER_APPLIER || (kind == WORKER_BULK_APPLIER && !is_preparing(pid));
+}
+
+static bool is_locked(PGPROC *proc)
+{
+	TimestampTz since = (TimestampTz) pg_atomic_read_u64(&proc->waitStart);
+
+	return proc->waitLock != NULL && since != 0 &&
+		   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LOCKED_FROM_MS);
 }
 
 static bool waits_for_session(int pid)
@@ -82,6 +101,7 @@ uint64 prepare_progress_idle_ms(PrepareProgress *progress, const NodedbBulk *bul
 		(leader == NULL || leader->wait_event_info != PG_WAIT_EXTENSION))
 		progress->advanced_ms = now_ms;
 	progress->used_ns = used_ns;
+	progress->is_locked = leader != NULL && is_locked(leader);
 	progress->sampled_ms = now_ms;
 	return now_ms - progress->advanced_ms;
 }

@@ -25,6 +25,7 @@
 #include "bulk.h"
 #include "capture/writeset_internal.h"
 #include "core/wire/chunk.h"
+#include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
@@ -349,11 +350,19 @@ static void send_remainder(NdGroupId group, uint64 kept_bytes, uint64 *indexes, 
 	}
 }
 
-/* A node's prepared index says nothing about early chunks, so it reports that progress itself. */
 static void await_remote_replay(NdGroupId group, uint64 index)
 {
 	long timeout_ms = nodedb_bulk_wait;
 
+	if (cluster_runs_0_7())
+	{
+		uint64 *last_chunks = palloc0(group * sizeof(uint64));
+
+		last_chunks[group - 1] = index;
+		commit_prepare_await_rows(last_chunks, group);
+		return;
+	}
+	/* A node's prepared index says nothing about early chunks, so it reports that progress itself. */
 	while (timeout_ms > 0)
 	{
 		TimestampTz progress_at;

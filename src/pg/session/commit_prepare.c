@@ -17,6 +17,7 @@
 #include "locks/owner.h"
 #include "placement.h"
 #include "state/commit/preparation.h"
+#include "stop_event.h"
 #include "util/latch_sleep.h"
 #include "util/planted_bugs.h"
 #include "wait.h"
@@ -25,7 +26,7 @@
 #include "storage/ipc.h"
 #include "utils/timestamp.h"
 
-#define CLAIM_POLL_MS 5
+#define INBOX_POLL_MS 1
 #define POLL_MS 100
 
 #define REFUSAL_HINT                                                                               \
@@ -100,30 +101,53 @@ static void sleep_or_fail(long ms)
 
 /* ---- asking ---- */
 
-static StringInfoData encode_question(const uint64 *chunks, uint32 count)
+/* `indexes` has one element for each data group. */
+static void begin_question(NdBuf *question, PrepareMessage kind, const uint64 *indexes,
+						   uint32 groups)
 {
 	TxnId txn = commit_txn_id();
+
+	preparation_begin_message(question, kind, txn.counter);
+	Assert(question->failed || question->len == PREPARE_WAIT_OFFSET);
+	nd_buf_u8(question, PREPARE_WAITS_FOR_NOTHING);
+	nd_buf_u64(question, (uint64) GetCurrentTimestamp());
+	nd_buf_u32(question, txn.incarnation);
+	nd_buf_u32(question, (uint32) MyProcPid);
+	nd_buf_u32(question, databases_current_id());
+	nd_buf_u32(question, (uint32) LockTimeout);
+	nd_buf_u32(question, (uint32) nodedb_commit_timeout);
+	nd_buf_varint(question, groups);
+	for (uint32 i = 0; i < groups; i++)
+		nd_buf_varint(question, indexes[i]);
+}
+
+/* Moves the bytes into the current memory context. */
+static StringInfoData end_question(NdBuf *question)
+{
+	StringInfoData copy;
+
+	commit_check(question);
+	initStringInfo(&copy);
+	appendBinaryStringInfo(&copy, (const char *) question->data, (int) question->len);
+	nd_buf_free(question);
+	if (copy.len > PREPARE_QUESTION_BYTES_MAX)
+		commit_raise_failed(ND_TOOBIG);
+	return copy;
+}
+
+static StringInfoData encode_question(const uint64 *chunks, uint32 count)
+{
 	uint32 groups = parts_groups();
 	uint64 *bases = palloc(groups * sizeof(uint64));
 	Size body_len = count == 0 ? writeset_body_len() : 0;
 	char *body = palloc(body_len);
-	StringInfoData copy;
 	NdBuf question;
 
 	for (uint32 i = 0; i < groups; i++)
 		bases[i] = commit_base(i + 1);
 	if (body_len > 0)
 		writeset_read(0, body, body_len);
-	initStringInfo(&copy);
-	preparation_begin_message(&question, PREPARE_QUESTION, txn.counter);
-	nd_buf_u32(&question, txn.incarnation);
-	nd_buf_u32(&question, (uint32) MyProcPid);
-	nd_buf_u32(&question, databases_current_id());
-	nd_buf_u32(&question, (uint32) LockTimeout);
-	nd_buf_u32(&question, (uint32) nodedb_commit_timeout);
-	nd_buf_varint(&question, groups);
-	for (uint32 i = 0; i < groups; i++)
-		nd_buf_varint(&question, bases[i]);
+	begin_question(&question, PREPARE_QUESTION, bases, groups);
 	nd_buf_varint(&question, count);
 	for (uint32 i = 0; i < count; i++)
 		nd_buf_varint(&question, chunks[i] - (i > 0 ? chunks[i - 1] : 0));
@@ -133,39 +157,53 @@ static StringInfoData encode_question(const uint64 *chunks, uint32 count)
 		nd_buf_bytes(&question, body, body_len);
 		nd_buf_bytes(&question, state.trailer.data, state.trailer.len);
 	}
-	commit_check(&question);
-	appendBinaryStringInfo(&copy, (const char *) question.data, (int) question.len);
-	nd_buf_free(&question);
-	if (copy.len > PREPARE_QUESTION_BYTES_MAX)
-		commit_raise_failed(ND_TOOBIG);
-	return copy;
+	return end_question(&question);
 }
 
-static void claim_preparation(void)
+static Preparation *my_preparation(void)
 {
-	for (uint32 none = 0;
-		 !pg_atomic_compare_exchange_u32(&preparation->pid, &none, (uint32) MyProcPid); none = 0)
-		sleep_or_fail(CLAIM_POLL_MS);
+	return &preparations->slots[nodedb_my_slot() - nodedb_slots];
 }
 
-static void release_preparation(int code, Datum arg)
+static void withdraw_question(int code, Datum arg)
 {
-	pg_atomic_write_u64(&preparation->asked, 0);
-	(void) pg_atomic_exchange_u32(&preparation->pid, 0);
+	pg_atomic_write_u64(&my_preparation()->asked, 0);
 }
 
-static void ask(const StringInfoData *question, bool has_chunks)
+/* Returns the question's number. Nothing can fail while the inbox is being filled. */
+static uint64 submit_question(PrepareQuestion question, const StringInfoData *bytes)
 {
-	preparation->has_chunks = has_chunks;
-	preparation->latch = MyLatch;
-	preparation->txn = commit_txn_id();
-	preparation->digest = state.digest;
-	preparation->patience_ms = nodedb_commit_timeout;
-	preparation->question_len = (uint32) question->len;
-	memcpy(preparation->question, question->data, question->len);
+	uint32 empty = PREPARE_INBOX_EMPTY;
+
+	question.slot = (uint32) (my_preparation() - preparations->slots);
+	question.latch = MyLatch;
+	question.txn = commit_txn_id();
+	question.len = (uint32) bytes->len;
+	for (;
+		 !pg_atomic_compare_exchange_u32(&preparations->inbox_state, &empty, PREPARE_INBOX_FILLING);
+		 empty = PREPARE_INBOX_EMPTY)
+		sleep_or_fail(INBOX_POLL_MS);
+	question.number = preparations->question.number + 1;
+	preparations->question = question;
+	memcpy(preparations->bytes, bytes->data, bytes->len);
+	pg_atomic_write_u64(&preparations->slots[question.slot].asked, question.number);
 	pg_write_barrier();
-	pg_atomic_write_u64(&preparation->asked, preparation->txn.counter);
+	pg_atomic_write_u32(&preparations->inbox_state, PREPARE_INBOX_FULL);
 	nodedb_wake(&nodedb_shared->raft_latch);
+	return question.number;
+}
+
+static void ask_and_wait(const PrepareQuestion *question, const StringInfoData *bytes)
+{
+	PG_ENSURE_ERROR_CLEANUP(withdraw_question, (Datum) 0);
+	{
+		uint64 number = submit_question(*question, bytes);
+
+		while (pg_atomic_read_u64(&my_preparation()->decided) != number)
+			sleep_or_fail(POLL_MS);
+		pg_read_barrier();
+	}
+	PG_END_ENSURE_ERROR_CLEANUP(withdraw_question, (Datum) 0);
 }
 
 /* ---- the decision ---- */
@@ -202,7 +240,8 @@ static void raise_refusal(const char *node, const PrepareAnswer *answer)
 
 static void raise_unless_agreed(void)
 {
-	Verdict canceled = {.kind = VERDICT_ABORT_CANCELLED, .by_txn = preparation->txn};
+	const Preparation *preparation = my_preparation();
+	Verdict canceled = {.kind = VERDICT_ABORT_CANCELLED, .by_txn = commit_txn_id()};
 
 	if (preparation->outcome == PREPARE_REFUSED)
 		raise_refusal(preparation->node, &preparation->answer);
@@ -225,15 +264,25 @@ void commit_prepare_await(const uint64 *chunks, uint32 count)
 	StringInfoData question = encode_question(chunks, count);
 
 	set_deadline();
-	claim_preparation();
-	PG_ENSURE_ERROR_CLEANUP(release_preparation, (Datum) 0);
-	{
-		ask(&question, count > 0);
-		while (pg_atomic_read_u64(&preparation->decided) != preparation->txn.counter)
-			sleep_or_fail(POLL_MS);
-		pg_read_barrier();
-		raise_unless_agreed();
-	}
-	PG_END_ENSURE_ERROR_CLEANUP(release_preparation, (Datum) 0);
-	release_preparation(0, (Datum) 0);
+	ask_and_wait(&(PrepareQuestion){.kind = PREPARE_QUESTION,
+									.has_chunks = count > 0,
+									.digest = state.digest,
+									.patience_ms = nodedb_commit_timeout},
+				 &question);
+	raise_unless_agreed();
+}
+
+void commit_prepare_await_rows(const uint64 *last_chunks, uint32 groups)
+{
+	StringInfoData bytes;
+	NdBuf question;
+
+	if (nodedb_bulk_wait == 0 || nodedb_shared->n_members == 1)
+		return;
+	STOP_EVENT("before-ask");
+	begin_question(&question, PREPARE_ROWS_QUESTION, last_chunks, groups);
+	bytes = end_question(&question);
+	state.deadline = 0;
+	ask_and_wait(&(PrepareQuestion){.kind = PREPARE_ROWS_QUESTION, .patience_ms = nodedb_bulk_wait},
+				 &bytes);
 }

@@ -35,5 +35,11 @@ extern const StringInfoData *commit_prepare_trailer(void);
 extern bool commit_prepare_is_small(void);
 /* Wait until the other nodes have agreed. Otherwise raise an error that names a node. */
 extern void commit_prepare_await(const uint64 *chunks, uint32 count);
+/*
+ * For a large transaction that is not prepared, once all members run 0.7: wait until each other node
+ * has replayed its chunks, or has made no progress for nodedb.bulk_wait. Element i is the last
+ * chunk in group i + 1, or 0.
+ */
+extern void commit_prepare_await_rows(const uint64 *last_chunks, uint32 groups);
 
 #endif

@@ -13,6 +13,7 @@
 #include "commit_internal.h"
 #include "commit_chunks.h"
 #include "commit_prepare.h"
+#include "state/member/cluster_version.h"
 #include "commit_remote.h"
 
 #include "core/wire/seq_entry.h"
@@ -77,6 +78,23 @@ take_body(void *ctx, uint32 part, const char *data, Size len)
 	}
 }
 
+static void
+await_remote_replay(const Outgoing *out, uint32 n)
+{
+	uint32		groups = out[n - 1].group;
+	uint64	   *last_chunks = palloc0(groups * sizeof(uint64));
+
+	for (uint32 i = 0; i < n; i++)
+		if (out[i].n_chunks > 0)
+			last_chunks[out[i].group - 1] = out[i].chunks[out[i].n_chunks - 1];
+	if (cluster_runs_0_7())
+		commit_prepare_await_rows(last_chunks, groups);
+	else
+		for (uint32 i = 0; i < groups && nodedb_bulk_wait > 0; i++)
+			if (last_chunks[i] != 0)
+				wait_prepared(i + 1, last_chunks[i], nodedb_bulk_wait);
+}
+
 static Outgoing *
 send_bodies(const TxnPart *parts, uint32 n)
 {
@@ -101,9 +119,8 @@ send_bodies(const TxnPart *parts, uint32 n)
 			send_chunk(&out[i]);
 	if (trailer != NULL)
 		commit_prepare_await(out[0].chunks, out[0].n_chunks);
-	for (uint32 i = 0; i < n && ahead && trailer == NULL && nodedb_bulk_wait > 0; i++)
-		if (out[i].n_chunks > 0)
-			wait_prepared(out[i].group, out[i].chunks[out[i].n_chunks - 1], nodedb_bulk_wait);
+	else if (ahead)
+		await_remote_replay(out, n);
 	return out;
 }
 
