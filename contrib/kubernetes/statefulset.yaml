@@ -19,6 +19,7 @@ kind: Service
 metadata:
   name: nodedb-clients  # only nodes that are ready
 spec:
+  sessionAffinity: ClientIP  # for cancel requests and pg_dump -j
   selector: {app: nodedb}
   ports:
     - {name: postgres, port: 5432}

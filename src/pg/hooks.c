@@ -81,7 +81,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	sequence_utility,			/* makes the command draw the cluster's sequence values */
 	read_deferred_utility,		/* confirms the transaction's reads before an error leaves */
 	read_utility,				/* waits for the commits that the command must see */
-	remote_analyze_utility,		/* fetches the statistics of remote tables after ANALYZE */
+	remote_analyze_utility,		/* extends ANALYZE to remote tables and to other nodes */
 	type_oids_utility,			/* gives new types the OIDs in the command's record */
 	transaction_limits_utility, /* protects the limits that an administrator has stored */
 	maintenance_locks_utility,	/* locks each table that the command rebuilds on all nodes */

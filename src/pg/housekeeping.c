@@ -5,7 +5,7 @@
  * - On demand, it allocates sequence ranges and handles setval() (sequence/lease.c).
  * - When the tables that request them change, it starts this node's workers for index builds,
  *   sharding, comparison and repair.
- * - With several data groups, it starts the worker that analyzes sharded and remote tables.
+ * - It starts the worker that repeats ANALYZE on all nodes, and analyzes sharded and remote tables.
  * - About once a minute, it removes expired idempotency keys, publishes this node's extensions,
  *   roles and node properties, and prunes the ledger.
  *
@@ -139,7 +139,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 
 		unfinished = sequences.open > 0 || sequences.late || !tasks_done || builds || pruning;
 		sleep_ms = database_worker_pause(!unfinished, false);
-		statistics_ms = home ? statistics_worker_start_if_due() : IDLE_MS;
+		statistics_ms = home ? statistics_worker_start_if_due(requests) : IDLE_MS;
 		sleep_ms = Min(sleep_ms, statistics_ms);
 		retry_ms = sequences.open > 0 ? Min(RETRY_LAST_MS, retry_ms * 2) : RETRY_FIRST_MS;
 		/*

@@ -56,13 +56,14 @@ static void at_xact(XactEvent event, void *arg)
 	/* This proposes the transaction and waits for its turn. After the commit, it ends the turn. */
 	session_at_xact(event);
 
-	read_view_at_xact(event);	  /* forgets the transaction's read views */
-	read_at_xact(event);		  /* forgets what an aborted transaction has waited for */
-	local_writers_at_xact(event); /* records a change of node-local tables, during the turn */
-	redo_at_xact(event);		  /* forgets the requests that could have been repeated */
-	remote_at_xact(event);		  /* releases the branches on other nodes */
-	rights_at_xact(event);		  /* forgets the table owner that the process worked for */
-	slow_commits_at_xact(event);  /* is last, because it times all steps of the commit */
+	read_view_at_xact(event);		 /* forgets the transaction's read views */
+	read_at_xact(event);			 /* forgets what an aborted transaction has waited for */
+	local_writers_at_xact(event);	 /* records a change of node-local tables, during the turn */
+	redo_at_xact(event);			 /* forgets the requests that could have been repeated */
+	remote_at_xact(event);			 /* releases the branches on other nodes */
+	rights_at_xact(event);			 /* forgets the table owner that the process worked for */
+	analyze_requests_at_xact(event); /* asks other nodes to repeat ANALYZE, after the turn */
+	slow_commits_at_xact(event);	 /* is last, because it times all steps of the commit */
 }
 
 /* Each module keeps what a committed subtransaction did, and forgets what an aborted one did. */

@@ -15,6 +15,7 @@
 /* For _PG_init(). */
 extern void transaction_end_install(void);
 
+extern void analyze_requests_at_xact(XactEvent event);
 extern void applier_at_xact(XactEvent event);
 extern void aside_list_at_xact(XactEvent event);
 extern void bulk_applier_at_xact(XactEvent event);

@@ -5,8 +5,10 @@
 
 #include "activity/local.h"
 #include "state/commit/sequence_holder.h"
+#include "state/replica/analyze_requests.h"
 
 const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SEQUENCE] = {SERVED_BY_RAFT_WORKER, relay_serve},
 	[CALL_SESSIONS] = {SERVED_BY_WORKER, backends_serve},
+	[CALL_ANALYZE] = {SERVED_BY_WORKER, analyze_requests_serve},
 };

@@ -84,8 +84,10 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_tablespace.h"
 #include "catalog/pg_type_d.h"
 #include "commands/defrem.h"
+#include "commands/tablespace.h"
 #include "common/string.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
@@ -203,6 +205,20 @@ static char *choose_name(IndexStmt *stmt, const char *table, Oid schema, const c
 	return ChooseRelationName(table, columns.data, label, schema, false);
 }
 
+/* The builders ignore the tablespace, so they do not report PostgreSQL's errors about it. */
+static void check_tablespace(const char *name)
+{
+	Oid space = get_tablespace_oid(name, false);
+	Datum may_create = DirectFunctionCall2(has_tablespace_privilege_id, ObjectIdGetDatum(space),
+										   CStringGetTextDatum("CREATE"));
+
+	if (space != MyDatabaseTableSpace && !DatumGetBool(may_create))
+		aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_TABLESPACE, name);
+	if (space == GLOBALTABLESPACE_OID)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("only shared relations can be placed in pg_global tablespace")));
+}
+
 static void refuse(IndexStmt *stmt, Oid relid)
 {
 	AclResult create;
@@ -213,6 +229,10 @@ static void refuse(IndexStmt *stmt, Oid relid)
 		object_aclcheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId(), ACL_CREATE);
 	if (create != ACLCHECK_OK)
 		aclcheck_error(create, OBJECT_SCHEMA, get_namespace_name(get_rel_namespace(relid)));
+	if (stmt->tableSpace != NULL)
+		check_tablespace(stmt->tableSpace);
+	if (stmt->unique)
+		(void) get_index_am_oid(stmt->accessMethod, false);
 	/* The builders would find nothing wrong with it. Others are PostgreSQL's to name: a btree is what index_unique.c knows. */
 	if (stmt->unique && strcmp(stmt->accessMethod, "btree") != 0)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),

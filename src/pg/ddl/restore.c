@@ -14,13 +14,15 @@
  *   table is always replicated. SET ACCESS METHOD heap, which follows since PostgreSQL 17
  *   if the table had that access method, is skipped.
  * - DROP EXTENSION nodedb, DROP SCHEMA nodedb and CREATE SCHEMA nodedb, which appear in a cluster's
- *   dump with --clean, are skipped.
+ *   dump with --clean, are skipped. So are the extension's comment and the schema's owner, unless a
+ *   superuser restores the dump.
  *
  * This applies only to sessions that restore a dump. Any other session that sets the access method
  * to heap gets node-local tables, with a warning in case the line was copied from a dump.
  *
  * Its hook runs before ddl_utility(), so it also calls protect.c, unlogged.c and convert.c,
- * and sets the access method for extension commands (extension_tables.c).
+ * sets the access method for extension commands (extension_tables.c), and resolves the name of an
+ * imported snapshot (snapshot_names.h).
  *
  * Invariants:
  * 1. CREATE TABLE ... USING heap creates a node-local table, even in a dump.
@@ -40,6 +42,7 @@
 #include "access/relation.h"
 #include "hooks.h"
 #include "state/member/adoption_state.h"
+#include "state/member/snapshot_names.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "placement.h"
@@ -277,11 +280,23 @@ static bool drops_only_nodedb(DropStmt *stmt)
 	return true;
 }
 
-/* Does the command only drop or create nodedb's own extension or schema? */
+static bool is_named_nodedb(const Node *name)
+{
+	return strcmp(strVal(name), "nodedb") == 0;
+}
+
+/*
+ * Does the command concern only nodedb's own extension or schema? Every database has them, so they
+ * are in the dump of an ordinary role too, which does not own them.
+ */
 static bool concerns_nodedb_alone(Node *stmt)
 {
 	if (IsA(stmt, DropStmt))
 		return drops_only_nodedb((DropStmt *) stmt);
+	if (IsA(stmt, CommentStmt) && ((CommentStmt *) stmt)->objtype == OBJECT_EXTENSION)
+		return is_named_nodedb(((CommentStmt *) stmt)->object) && !superuser();
+	if (IsA(stmt, AlterOwnerStmt) && ((AlterOwnerStmt *) stmt)->objectType == OBJECT_SCHEMA)
+		return is_named_nodedb(((AlterOwnerStmt *) stmt)->object) && !superuser();
 	return IsA(stmt, CreateSchemaStmt) && ((CreateSchemaStmt *) stmt)->schemaname != NULL &&
 		   strcmp(((CreateSchemaStmt *) stmt)->schemaname, "nodedb") == 0;
 }
@@ -350,6 +365,8 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 		if (IsA(stmt, VariableSetStmt))
 			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
 	}
+	if (IsA(adapted, VariableSetStmt))
+		adapted = (Node *) snapshot_names_resolve((VariableSetStmt *) adapted);
 	if (adapted != stmt)
 	{
 		PlannedStmt *changed = makeNode(PlannedStmt);

@@ -20,6 +20,7 @@
 #include "barrier.h"
 #include "hooks.h"
 #include "state/member/databases.h"
+#include "state/member/snapshot_names.h"
 #include "entries.h"
 #include "placement.h"
 #include "transaction_end.h"
@@ -385,7 +386,8 @@ static int put_new_slot(const char *data, size_t len)
 	int n;
 	int result;
 
-	check_new_slot();
+	if (nodedb_stream_positions == POSITIONS_LOG)
+		check_new_slot();
 	initStringInfo(&row);
 	appendBinaryStringInfo(&row, data, len);
 	pq_beginmessage(&changed, 'D');
@@ -396,11 +398,16 @@ static int put_new_slot(const char *data, size_t len)
 		int size = (int) pq_getmsgint(&row, 4);
 		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
 
-		if (i == 1)
+		if (i == 1 && nodedb_stream_positions == POSITIONS_LOG)
 		{
 			size = snprintf(position, sizeof(position), "%X/%X",
 							LSN_FORMAT_ARGS(position_of_new_slot()));
 			value = position;
+		}
+		else if (i == 2 && value != NULL)
+		{
+			value = snapshot_names_qualify(pnstrdup(value, size));
+			size = (int) strlen(value);
 		}
 		pq_sendint32(&changed, size);
 		if (value != NULL)
@@ -447,8 +454,7 @@ static int put_message(char type, const char *data, size_t len)
 		rewrite_positions(unconstify(char *, data), len); /* the walsender's own buffer */
 	else if (type == 'D' && !whole_node_may_create_slot() && is_command("CREATE_REPLICATION_SLOT"))
 		refuse_new_slot();
-	else if (type == 'D' && !streams && nodedb_stream_positions == POSITIONS_LOG &&
-			 is_command("CREATE_REPLICATION_SLOT"))
+	else if (type == 'D' && !streams && is_command("CREATE_REPLICATION_SLOT"))
 		return put_new_slot(data, len);
 	if (type == 'C' && is_command("DROP_REPLICATION_SLOT"))
 		drop_slot_on_other_nodes();

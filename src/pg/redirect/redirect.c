@@ -49,6 +49,8 @@ extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel
 	nodedb_pg_terminate_backend;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size;
+/* state/member/snapshot_names.c */
+extern Replacement nodedb_export_snapshot;
 
 /* A version of the extension, identified by the name of a function that its script adds. */
 #define SINCE_0_1 "nextval"
@@ -105,6 +107,7 @@ static const Redirection redirections[] = {
 	{F_PG_ADVISORY_UNLOCK_ALL, nodedb_advisory_unlock_all, SINCE_0_4},
 	{F_PG_NOTIFY, nodedb_pg_notify, SINCE_0_4},
 	{F_PG_GET_PUBLICATION_TABLES, nodedb_publication_tables, SINCE_0_4},
+	{F_PG_EXPORT_SNAPSHOT, nodedb_export_snapshot, SINCE_0_4},
 	{F_PG_CANCEL_BACKEND, nodedb_pg_cancel_backend, SINCE_0_6},
 	{F_PG_TERMINATE_BACKEND, nodedb_pg_terminate_backend, SINCE_0_6},
 	{F_PG_RELATION_SIZE_REGCLASS_TEXT, sizes_relation_size, SINCE_0_6},

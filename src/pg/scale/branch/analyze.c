@@ -12,32 +12,10 @@
 
 #include "access/table.h"
 #include "access/xact.h"
-#include "commands/vacuum.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
-#include "nodes/makefuncs.h"
 #include "pgstat.h"
 #include "postmaster/autovacuum.h"
-#include "utils/memutils.h"
-
-/* Unlike analyze_rel(), the command refuses a nested ANALYZE in an index expression. */
-static void run_analyze(Relation rel)
-{
-	VacuumStmt *command = makeNode(VacuumStmt);
-	MemoryContext portal_context = PortalContext;
-
-	command->rels = list_make1(makeVacuumRelation(NULL, RelationGetRelid(rel), NIL));
-	PortalContext = CurrentMemoryContext; /* the parent of the command's memory */
-	PG_TRY();
-	{
-		ExecVacuum(make_parsestate(NULL), command, false);
-	}
-	PG_FINALLY();
-	{
-		PortalContext = portal_context;
-	}
-	PG_END_TRY();
-}
 
 /*
  * ANALYZE has reset the count of changed rows, although its results are rolled back. Autovacuum must
@@ -56,7 +34,7 @@ static void serve_analyze(Relation rel, StringInfo request, StringInfo reply)
 	Rights rights = rights_of_role(GetUserId(), pq_getmsgrawstring(request));
 
 	setting_save("default_statistics_target", target);
-	run_analyze(rel);
+	statistics_analyze_locally(rel);
 	rights_back(&rights);
 	CommandCounterIncrement();
 	ask_for_autoanalyze(rel);

@@ -59,9 +59,21 @@ extern bool statistics_parent_is_due(Relation parent);
 /* The sizes of the remote partitions must be current. */
 extern void statistics_analyze_parent(Relation parent);
 
+/* ---- analyze.c ---- */
+
+/* Run PostgreSQL's ANALYZE on this table, without its partitions and without the utility hooks. */
+extern void statistics_analyze_locally(Relation table);
+/* Wait until this transaction can see the group's commits so far, or raise 57P03. */
+extern void statistics_await_group(NdGroupId group);
+/* Analyze the table that another node's request names, if it still exists. */
+extern void statistics_execute_request(StringInfo body);
+
 /* ---- statistics_worker.c ---- */
 
-/* For the home database's lease worker. Returns the milliseconds until the next call is due. */
-extern long statistics_worker_start_if_due(void);
+/*
+ * For the home database's lease worker, with the DATABASE_WORK flags that it has taken. Returns the
+ * milliseconds until the next call is due.
+ */
+extern long statistics_worker_start_if_due(uint32 work);
 
 #endif

@@ -1,23 +1,28 @@
 /*
- * statistics_worker.c: the background worker "nodedb statistics", which does for remote tables and
- * for sharded tables as a whole what autovacuum does for local tables (statistics.h).
+ * statistics_worker.c: the background worker "nodedb statistics", which sends and executes the
+ * requests to repeat an ANALYZE (analyze_requests.h). For remote tables and for sharded tables as a
+ * whole, it also does what autovacuum does for local tables (statistics.h).
  *
- * It runs once every autovacuum_naptime, and visits one database after another. For each remote
- * table it asks a replica for the current size, and for the column statistics if they differ from
- * this node's. Then it analyzes the parents that are due.
+ * It starts in the home database when a request is queued, and visits the databases that have some.
+ * Once every autovacuum_naptime it makes a *round* through all databases. For each remote table it
+ * asks a replica for the current size, and for the column statistics if they differ from this
+ * node's. Then it analyzes the parents that are due.
  *
  * Invariants:
  * 1. The worker keeps no state and changes only this node's statistics, so it can end at any time.
  * 2. Each table has its own transaction. A table that is locked, has no reachable replica or causes
- *    an error is skipped until the next round.
+ *    an error is skipped until the next round. A request is retried unless its error is permanent.
  */
 #include "statistics.h"
 
 #include "state/member/databases.h"
 #include "placement.h"
+#include "state/replica/analyze_requests.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
+#include "state/worker/database_workers.h"
 #include "util/catalog_scan.h"
+#include "util/monotonic.h"
 #include "util/rights.h"
 
 #include "access/relation.h"
@@ -33,6 +38,11 @@
 
 /* The replicas have caught up with a manual ANALYZE after this many rounds (branch/analyze.c). */
 #define MANUAL_ROUNDS 2
+/* The time between two starts for requests, which doubles until a new request arrives. */
+#define PAUSE_FIRST_MS 100
+#define PAUSE_LAST_MS 10000
+
+typedef void Task(void *arg);
 
 static bool is_reachable(Oid relid)
 {
@@ -73,8 +83,9 @@ static bool has_reachable_partitions(Oid parent)
 	return true;
 }
 
-static void refresh_table(Oid relid)
+static void refresh_table(void *arg)
 {
+	Oid relid = *(Oid *) arg;
 	Relation rel;
 
 	if (!ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
@@ -98,21 +109,25 @@ static bool is_transient(int sqlerrcode)
 	int category = ERRCODE_TO_CATEGORY(sqlerrcode);
 
 	return sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || category == ERRCODE_TRANSACTION_ROLLBACK ||
-		   category == ERRCODE_OPERATOR_INTERVENTION;
+		   category == ERRCODE_OPERATOR_INTERVENTION || sqlerrcode == ERRCODE_TOO_MANY_CONNECTIONS;
 }
 
-static void try_to_refresh(Oid relid, MemoryContext context)
+/* Run a task in its own transaction. Returns false if a later attempt may succeed. */
+static bool try_task(Task *task, void *arg, MemoryContext context)
 {
+	volatile bool is_finished = true;
+
 	PG_TRY();
 	{
 		background_begin();
-		refresh_table(relid);
+		task(arg);
 		background_commit();
 	}
 	PG_CATCH();
 	{
 		HOLD_INTERRUPTS();
-		if (!is_transient(geterrcode()))
+		is_finished = !is_transient(geterrcode());
+		if (is_finished)
 			EmitErrorReport();
 		MemoryContextSwitchTo(context);
 		FlushErrorState();
@@ -121,6 +136,7 @@ static void try_to_refresh(Oid relid, MemoryContext context)
 	}
 	PG_END_TRY();
 	MemoryContextSwitchTo(context);
+	return is_finished;
 }
 
 /* The remote tables, and then the partitioned tables, which need the partitions' sizes. */
@@ -147,11 +163,67 @@ static List *list_tables(MemoryContext context)
 	return relids;
 }
 
-static void visit_database(Oid database)
+/* ---- requests ---- */
+
+static void execute_request(void *request)
+{
+	StringInfo body = analyze_requests_take(request);
+
+	pgstat_report_activity(STATE_RUNNING, "repeating an ANALYZE of another node");
+	if (body != NULL)
+		statistics_execute_request(body);
+}
+
+static void execute_requests(Oid database, MemoryContext context)
+{
+	ListCell *cell;
+
+	foreach (cell, analyze_requests_list())
+	{
+		AnalyzeRequest *request = lfirst(cell);
+
+		if (request->node == nodedb_shared->self && request->database == database &&
+			try_task(execute_request, request, context))
+			analyze_requests_finish(request);
+	}
+}
+
+/* This node may not have created the request's database yet. */
+static void remove_if_dropped(void *request)
+{
+	statistics_await_group(PLACEMENT_DEFAULT);
+	if (!databases_is_replicated(((AnalyzeRequest *) request)->database) &&
+		analyze_requests_take(request) != NULL)
+		analyze_requests_finish(request);
+}
+
+/* Return those of the other databases that have requests for this node. */
+static List *find_requested(const List *databases, MemoryContext context)
+{
+	List *requested = NIL;
+	ListCell *cell;
+
+	foreach (cell, analyze_requests_list())
+	{
+		AnalyzeRequest *request = lfirst(cell);
+
+		if (request->node != nodedb_shared->self || request->database == DATABASE_ID_HOME)
+			continue;
+		if (list_member_oid(databases, request->database))
+			requested = list_append_unique_oid(requested, request->database);
+		else if (!try_task(remove_if_dropped, request, context))
+			break;
+	}
+	return requested;
+}
+
+/* ---- the worker ---- */
+
+static void visit_database(Oid database, bool is_round)
 {
 	BackgroundWorkerHandle *worker;
 
-	if (!worker_start(WORKER_STATISTICS, database, &worker))
+	if (!worker_start_with(WORKER_STATISTICS, database, &is_round, sizeof(is_round), &worker))
 		return;
 	(void) WaitForBackgroundWorkerShutdown(worker);
 	pfree(worker);
@@ -159,37 +231,96 @@ static void visit_database(Oid database)
 
 void nodedb_statistics_main(Oid database, MemoryContext context)
 {
+	bool is_round = *(bool *) MyBgworkerEntry->bgw_extra;
 	List *databases = NIL;
-	List *relids;
+	List *relids = NIL;
 	ListCell *cell;
 
 	background_begin();
-	relids = list_tables(context);
-	if (databases_current_is_home())
+	MemoryContextSwitchTo(context);
+	if (is_round)
+		relids = list_tables(context);
+	if (database == DATABASE_ID_HOME)
 		databases = list_delete_first(databases_list());
 	background_commit();
+	MemoryContextSwitchTo(context);
+	if (database == DATABASE_ID_HOME)
+	{
+		List *requested;
+
+		analyze_requests_send();
+		requested = find_requested(databases, context);
+		databases = is_round ? databases : requested;
+	}
+	execute_requests(database, context);
 	foreach (cell, relids)
-		try_to_refresh(lfirst_oid(cell), context);
+		(void) try_task(refresh_table, &lfirst_oid(cell), context);
 	pgstat_report_activity(STATE_IDLE, NULL);
 	foreach (cell, databases)
-		visit_database(lfirst_oid(cell));
+		visit_database(lfirst_oid(cell), is_round);
 }
 
-long statistics_worker_start_if_due(void)
-{
-	static BackgroundWorkerHandle *worker = NULL;
-	static TimestampTz last_round = 0;
-	TimestampTz now = GetCurrentTimestamp();
-	long interval_ms = autovacuum_naptime * 1000L;
-	long elapsed_ms;
+/* ---- starting it: the lease worker ---- */
 
-	if (last_round == 0 || last_round > now)
-		last_round = now;
-	elapsed_ms = TimestampDifferenceMilliseconds(last_round, now);
-	if (elapsed_ms < interval_ms)
-		return interval_ms - elapsed_ms;
-	last_round = now;
-	if (placement_groups() > 1 && AutoVacuumingActive() && !worker_is_running(&worker))
-		(void) worker_start(WORKER_STATISTICS, DATABASE_ID_HOME, &worker);
+static BackgroundWorkerHandle *home_worker = NULL;
+
+static void start_worker(bool is_round)
+{
+	(void) worker_start_with(WORKER_STATISTICS, DATABASE_ID_HOME, &is_round, sizeof(is_round),
+							 &home_worker);
+}
+
+/* Both of these return the milliseconds until the next call is due. */
+static long start_for_round(void)
+{
+	static uint64 last_ms = 0;
+	uint64 now_ms = monotonic_ms();
+	long interval_ms = autovacuum_naptime * 1000L;
+
+	if (last_ms == 0)
+		last_ms = now_ms;
+	if (now_ms < last_ms + interval_ms)
+		return (long) (last_ms + interval_ms - now_ms);
+	if (worker_is_running(&home_worker))
+		return PAUSE_LAST_MS; /* its exit sets the latch */
+	last_ms = now_ms;
+	if (placement_groups() > 1 && AutoVacuumingActive())
+		start_worker(true);
 	return interval_ms;
+}
+
+static long start_for_requests(bool has_new_request)
+{
+	static long pause_ms = PAUSE_FIRST_MS; /* 0: the queue is empty */
+	static uint64 last_ms = 0;
+	uint64 now_ms = monotonic_ms();
+	List *requests;
+	ListCell *cell;
+
+	if (has_new_request)
+		pause_ms = PAUSE_FIRST_MS;
+	if (pause_ms == 0)
+		return PG_INT32_MAX;
+	if (now_ms < last_ms + pause_ms)
+		return (long) (last_ms + pause_ms - now_ms);
+	if (worker_is_running(&home_worker))
+		return pause_ms;
+	last_ms = now_ms;
+	requests = analyze_requests_list();
+	pause_ms = requests == NIL ? 0 : Min(2 * pause_ms, PAUSE_LAST_MS);
+	foreach (cell, requests)
+		if (!analyze_requests_must_wait(lfirst(cell)))
+		{
+			start_worker(false);
+			break;
+		}
+	return requests == NIL ? PG_INT32_MAX : pause_ms;
+}
+
+long statistics_worker_start_if_due(uint32 work)
+{
+	long round_ms = start_for_round();
+	long requests_ms = start_for_requests((work & DATABASE_WORK_ANALYZE) != 0);
+
+	return Min(round_ms, requests_ms);
 }

@@ -18,10 +18,11 @@
 #include "shmem.h"
 #include "workers.h"
 
-/* Requests. The last two are for lease workers. */
+/* Requests. All but the first are for lease workers. */
 #define DATABASE_WORK_ANY 1
 #define DATABASE_WORK_BUILDS 2	 /* start the workers that the database's tables ask for */
 #define DATABASE_WORK_PERIODIC 4 /* run the periodic tasks now */
+#define DATABASE_WORK_ANALYZE 8	 /* home database: analyze_requests.h has a new request */
 
 #define DATABASE_WORKER_IDLE_MS 10000
 

@@ -103,7 +103,7 @@ WORKER(BARRIERS, "nodedb stream barriers", nodedb_barriers_main,
 /* scale/moves/mover.c: loads and drops this node's rows of a data group. */
 WORKER(MOVER, "nodedb replica mover", nodedb_mover_main,
 	   .connection = CONNECT_HOME, .stored = STORED_FOR_USER_CODE, .fixed = REPLAY)
-/* scale/remote/statistics_worker.c: copies the statistics of remote tables, and analyzes parents. */
+/* scale/remote/statistics_worker.c: repeats other nodes' ANALYZE, and covers remote tables. */
 WORKER(STATISTICS, "nodedb statistics", nodedb_statistics_main,
 	   .connection = CONNECT_GIVEN, .exits_quietly = true, .stored = STORED_FOR_USER_CODE,
 	   .fixed = NO_WAIT)
