@@ -37,6 +37,7 @@ static void at_xact(XactEvent event, void *arg)
 	retry_at_xact(event);			  /* discards a cancel request that came too late */
 	catalog_guard_at_xact(event);	  /* refuses direct changes of catalogs */
 	largeobject_at_xact(event);		  /* refuses changes of large objects that were not captured */
+	truncate_at_xact(event);		  /* decides whether the other nodes prepare a TRUNCATE */
 	moves_at_xact(event);			  /* checks a schema change against tables that are moving */
 	move_state_at_xact(event);		  /* publishes a data group's new phase */
 	drain_exit_at_xact(event);		  /* notes that the session is between two transactions */

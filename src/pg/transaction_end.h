@@ -30,6 +30,7 @@ extern void local_writers_at_xact(XactEvent event);
 extern void locality_at_xact(XactEvent event);
 extern void maintenance_locks_at_xact(XactEvent event);
 extern void move_state_at_xact(XactEvent event);
+extern void truncate_at_xact(XactEvent event);
 extern void moves_at_xact(XactEvent event);
 extern void notify_at_xact(XactEvent event);
 extern void ordered_at_xact(XactEvent event);

@@ -192,6 +192,24 @@ static void print_table_lock(NdReader *r)
 		printf("mode %u\n", nd_read_u8(r));
 }
 
+/* The flags are EMPTY_* of pg/capture/writeset.h. */
+static void print_empty(NdReader *r)
+{
+	uint8_t		flags;
+
+	if (!print_table(r, "EMPTY"))
+		return;
+	flags = nd_read_u8(r);
+	if (flags & 0x02)
+	{
+		(void) nd_read_bytes(r, nd_reader_left(r));
+		printf("names a partitioned table of the same TRUNCATE\n");
+	}
+	else
+		printf("by %s%s%s%s%s\n", flags & 0x10 ? "REFRESH MATERIALIZED VIEW" : "TRUNCATE", flags & 0x08 ? " RESTART IDENTITY" : "",
+			   flags & 0x04 ? " CASCADE" : "", flags & 0x20 ? " CONCURRENTLY" : "", flags & 0x40 ? " WITH NO DATA" : "");
+}
+
 static void print_utility(NdReader *r)
 {
 	char		text[2000];
@@ -289,6 +307,8 @@ void logdump_body(const uint8_t *data, size_t len)
 			print_lock(&r);
 		else if (op == 'T')
 			print_table_lock(&r);
+		else if (op == 'Z')
+			print_empty(&r);
 		else if (op == 'N')
 			print_notification(&r);
 		else if (op == 'X')

@@ -18,6 +18,7 @@
 #include "ddl/ddl.h"
 #include "ddl/index_digest.h"
 #include "ddl/index_outdated.h"
+#include "ddl/truncate.h"
 #include "ddl/trust_checks.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -223,6 +224,28 @@ void		visits_before_schema_change(void);
 
 void visits_before_schema_change(void)
 {
+}
+
+void		visits_before_emptying(Oid relid);
+
+void visits_before_emptying(Oid relid)
+{
+}
+
+/* A truncation is captured as deletions here, so no body has a 'Z' record. */
+bool truncate_capture(Relation rel)
+{
+	return false;
+}
+
+void truncate_replay(Oid relid, uint8 flags)
+{
+	elog(ERROR, "unexpected truncation");
+}
+
+void truncate_log(const List *relids, uint8 flags)
+{
+	elog(ERROR, "unexpected truncation");
 }
 
 /* Every table is local. */

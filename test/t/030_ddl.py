@@ -621,7 +621,7 @@ def what_mixes_kinds_is_refused(c):
 					"ALTER TABLE di ADD FOREIGN KEY (id) REFERENCES lo", "ALTER TABLE lo ADD FOREIGN KEY (id) REFERENCES di",
 					"CREATE TABLE bad () INHERITS (lo)", "CREATE TABLE bad () INHERITS (di) USING heap", "ALTER TABLE lo INHERIT di",
 					"CREATE RULE bad AS ON INSERT TO di DO ALSO INSERT INTO lo VALUES (NEW.id)",
-					"CREATE POLICY bad ON di USING (EXISTS (SELECT 1 FROM lo))", "TRUNCATE lo, di", "DROP TABLE lo, di",
+					"CREATE POLICY bad ON di USING (EXISTS (SELECT 1 FROM lo))", "DROP TABLE lo, di",
 					"SET nodedb.scope = database; ALTER TABLE di SET UNLOGGED",
 					"SET nodedb.scope = database; ALTER SEQUENCE sq SET UNLOGGED", "SET nodedb.scope = database; CREATE UNLOGGED SEQUENCE usq; ALTER SEQUENCE usq SET LOGGED",
 					"CREATE TABLE bad PARTITION OF part FOR VALUES IN ('z') USING heap", "ALTER TABLE part ATTACH PARTITION lo FOR VALUES IN ('z')",

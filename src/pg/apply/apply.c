@@ -14,13 +14,17 @@
 #include "visits.h"
 #include "capture/parts.h"
 #include "capture/value_names.h"
+#include "capture/writeset.h"
 #include "state/replica/held_rows.h"
 #include "shmem.h"
 #include "util/planted_bugs.h"
 
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "ddl/ddl.h"
+#include "ddl/truncate.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "state/commit/notifications.h"
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
@@ -53,6 +57,8 @@ typedef struct ApplyBody
 	ApplyTable *inserting; /* has rows that wait */
 	ApplyTable *shown;	   /* what nodedb_show_applying() was told */
 	ApplyRechecks rechecks;
+	List *truncated; /* by the last records, and not yet logged for logical decoding */
+	uint8 truncated_flags;
 	uint64 rows;
 	StringInfo definitions; /* NULL: they are not wanted */
 } ApplyBody;
@@ -326,6 +332,55 @@ static void read_table_lock(ApplyBody *a, NdReader *r)
 		LockRelationOid(RelationGetRelid(table->rel), Min(mode, ExclusiveLock));
 }
 
+/* A subscriber must get the tables of one TRUNCATE together, because of their foreign keys. */
+static void log_truncated(ApplyBody *a)
+{
+	if (likely(a->truncated == NIL))
+		return;
+	truncate_log(a->truncated, a->truncated_flags);
+	list_free(a->truncated);
+	a->truncated = NIL;
+}
+
+/* A table whose rows this node lacks is locked too, which makes a move that is loading it restart. */
+static void read_empty(ApplyBody *a, NdReader *r)
+{
+	uint64 relno = nd_read_varint(r);
+	uint8 flags = nd_read_u8(r);
+	LOCKMODE mode = flags & EMPTY_CONCURRENTLY ? ExclusiveLock : AccessExclusiveLock;
+	char *schema = flags & EMPTY_PARENT ? apply_read_name(r) : NULL;
+	RangeVar *parent = schema != NULL ? makeRangeVar(schema, apply_read_name(r), -1) : NULL;
+	ApplyTable *table;
+	MemoryContext caller;
+	Oid relid;
+
+	if (r->failed || relno >= a->n_tables)
+		malformed("unknown table number");
+	if ((table = a->tables[relno]) == NULL)
+		return;
+	flush(a);
+	if (flags & EMPTY_FIRST)
+		log_truncated(a);
+	show(a, table);
+	close_tables(a->open, false);
+	relid = parent != NULL
+				? RangeVarGetRelid(parent, NoLock, true)
+				: RangeVarGetRelid(makeRangeVar(table->schema, table->name, -1), mode, true);
+	if (!OidIsValid(relid))
+		apply_damaged(table, parent != NULL ? "its parent does not exist" : "it does not exist");
+	if (parent == NULL)
+	{
+		visits_before_emptying(relid);
+		truncate_replay(relid, flags);
+	}
+	if (flags & EMPTY_REFRESH)
+		return;
+	caller = MemoryContextSwitchTo(a->cx);
+	a->truncated = list_append_unique_oid(a->truncated, relid);
+	a->truncated_flags = flags;
+	MemoryContextSwitchTo(caller);
+}
+
 static void read_notification(NdReader *r)
 {
 	char *strings[2];
@@ -388,8 +443,11 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 
 	nd_reader_init(&r, data, len);
 	op = nd_read_u8(&r);
-	if (apply_tables_are_for_move(a->open) && (op == 'L' || op == 'T' || op == 'N' || op == 'X'))
+	if (apply_tables_are_for_move(a->open) &&
+		(op == 'L' || op == 'T' || op == 'N' || op == 'X' || op == 'Z'))
 		return;
+	if (op != 'Z' && op != 'R')
+		log_truncated(a);
 	if (op == 'I' || op == 'U' || op == 'D' || op == 'M' || op == 'L' || op == 'E' || op == 'W')
 	{
 		table = read_table(a, &r, op != 'L');
@@ -426,6 +484,9 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 		case 'T':
 			read_table_lock(a, &r);
 			break;
+		case 'Z':
+			read_empty(a, &r);
+			break;
 		case 'N':
 			read_notification(&r);
 			break;
@@ -441,7 +502,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	}
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed("invalid record length");
-	a->rows += op != 'L' && op != 'T' && op != 'N';
+	a->rows += op != 'L' && op != 'T' && op != 'N' && op != 'Z';
 }
 
 /* The length of the record at this offset without its prefix, or 0 unless it has arrived whole. */
@@ -624,6 +685,7 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 		if (fetch == NULL)
 		{
 			flush(a);
+			log_truncated(a);
 			show(a, NULL);
 			close_tables(a->open, a->shares);
 			if (a->rechecks.n > 0)

@@ -355,17 +355,20 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 static void store_batch(ApplyTable *table)
 {
 	CommandId	cid;
+	/* As in PostgreSQL's REFRESH, older snapshots must see the new rows, because the old ones are gone. */
+	bool		is_refreshed = table->rel->rd_rel->relkind == RELKIND_MATVIEW && table->rel->rd_newRelfilelocatorSubid != InvalidSubTransactionId;
+	int			options = is_refreshed ? TABLE_INSERT_FROZEN : 0;
 
 	for (int i = 0; i < table->n_batch; i++)
 		apply_remove_conflicts(table, table->batch[i], NULL);
 	cid = GetCurrentCommandId(true);
-	if (XLogLogicalInfoActive() && (table->moving || ddl_refills()))
+	if (XLogLogicalInfoActive() && (table->moving || is_refreshed || ddl_refills()))
 		for (int i = 0; i < table->n_batch; i++)
-			heap->tuple_insert(table->rel, table->batch[i], cid, TABLE_INSERT_NO_LOGICAL, NULL);
+			heap->tuple_insert(table->rel, table->batch[i], cid, options | TABLE_INSERT_NO_LOGICAL, NULL);
 	else if (table->n_batch == 1)
-		heap->tuple_insert(table->rel, table->batch[0], cid, 0, NULL);
+		heap->tuple_insert(table->rel, table->batch[0], cid, options, NULL);
 	else
-		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, 0, NULL);
+		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, options, NULL);
 	for (int i = 0; i < table->n_batch; i++)
 	{
 		apply_insert_index_entries(table, table->batch[i], table->batch_sent[i], false, false);

@@ -296,6 +296,24 @@ static void put_command(BodyText *out, NdReader *in)
 	put(out, "\n");
 }
 
+static void put_empty(BodyText *out, NdReader *in)
+{
+	uint64 number = nd_read_varint(in);
+	uint8 flags = nd_read_u8(in);
+
+	in->failed |= number >= (uint64) list_length(out->tables);
+	if (in->failed)
+		return;
+	if (flags & EMPTY_PARENT)
+	{
+		(void) nd_read_bytes(in, nd_reader_left(in)); /* its partitions have their own records */
+		return;
+	}
+	put(out, flags & EMPTY_REFRESH ? "REFRESH MATERIALIZED VIEW " : "TRUNCATE ");
+	put(out, ((const TextTable *) list_nth(out->tables, (int) number))->name);
+	put(out, flags & EMPTY_NO_DATA ? " WITH NO DATA\n" : "\n");
+}
+
 static void put_notification(BodyText *out, NdReader *in)
 {
 	const char *channel = read_name(in);
@@ -323,6 +341,8 @@ static void put_record(BodyText *out, const char *data, Size len, MemoryContext 
 		put_row_change(out, &in, kind);
 	else if (kind == 'X')
 		put_command(out, &in);
+	else if (kind == 'Z')
+		put_empty(out, &in);
 	else if (kind == 'N')
 		put_notification(out, &in);
 	else if (kind != 0 && strchr(RECORDS_WITHOUT_CHANGES, kind) != NULL)

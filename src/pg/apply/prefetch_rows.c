@@ -429,7 +429,7 @@ PrefetchStep prefetch__decode_record(void)
 		return PREFETCH_END;
 	nd_reader_init(&record, bytes, len);
 	op = nd_read_u8(&record);
-	if (op == 'X' || op == 'T')
+	if (op == 'X' || op == 'T' || op == 'Z')
 		return PREFETCH_SCHEMA_CHANGE;
 	MemoryContextReset(record_context);
 	caller = MemoryContextSwitchTo(record_context);

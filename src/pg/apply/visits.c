@@ -531,13 +531,25 @@ bool visits_hold_locks(void)
 	return false;
 }
 
+static void await_sharers(const HeldVisit *visit)
+{
+	if (visit->lent && visit->locked)
+		lending_await_return(&visit->tag, visit->mode);
+	else if (visit->shared_with_branch && visit->locked)
+		await_ended_branches(visit);
+}
+
 void visits_before_schema_change(void)
 {
 	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
-		if (held[i].lent && held[i].locked)
-			lending_await_return(&held[i].tag, held[i].mode);
-		else if (held[i].shared_with_branch && held[i].locked)
-			await_ended_branches(&held[i]);
+		await_sharers(&held[i]);
+}
+
+void visits_before_emptying(Oid relid)
+{
+	for (uint32 i = 0; any_held && i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (held[i].tag.locktag_field2 == relid)
+			await_sharers(&held[i]);
 }
 
 static long serve_changes(void)

@@ -14,6 +14,8 @@
 extern long visits_serve(void);
 /* Before the applier replays a utility command. */
 extern void visits_before_schema_change(void);
+/* The same before it empties one table, which concerns no other table's lock. */
+extern void visits_before_emptying(Oid relid);
 /* Whether some table lock of this database has not ended yet. */
 extern bool visits_are_open(void);
 /* Whether no table lock is held or requested, as long as `visits_changed` equals *changes. */

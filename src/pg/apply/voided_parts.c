@@ -10,6 +10,7 @@
 
 #include "state/member/databases.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/truncate.h"
 #include "state/commit/ledger.h"
 #include "lost_changes.h"
 #include "placement.h"
@@ -36,6 +37,8 @@ bool voided_parts_is_schema_change(const NodedbPart *part, const EntryHeader *he
 
 	if (part->group != PLACEMENT_DEFAULT || header->kind != ENTRY_MARKER)
 		return false;
+	if (truncate_was_prepared(header))
+		return true;
 	global_key = ddl_global_key();
 	for (uint32 i = 0; i < header->n_keys; i++)
 		if (entry_key(header, i).hash == global_key &&

@@ -81,7 +81,7 @@ static void place_key(const Groups *g, TxnPart *parts, uint32 n_parts, const Wri
 
 		/* A marker owns no ACCESS SHARE key, so a schema change could take effect between it and its outcome. */
 		if (key->name)
-			mode = n_parts > 1 && !utility ? KEY_REL_ROW_SHARE : mode;
+			mode = n_parts > 1 && (!utility || writeset_has_emptied()) ? KEY_REL_ROW_SHARE : mode;
 		else if ((int32) i != own && !utility && !key->reference)
 		{
 			if (key->everywhere)

@@ -9,6 +9,7 @@
  *   all relations of a schema change  into all groups of the cluster, each of which gets a part: whatever a transaction of one group locked, its group's log has
  *                                     the schema change's key
  *   LOCK TABLE                        likewise, but in other groups as ACCESS EXCLUSIVE: what they have for it is ACCESS SHARE. Groups that its node does not know yet: placement_key()
+ *   TRUNCATE, REFRESH                 as LOCK TABLE, but without that key. REFRESH CONCURRENTLY blocks no reader, and has its key in its own group
  *   a reference table                 the keys of a foreign key check go into all parts, and those that conflict with them into all groups (session/reference.h)
  *
  * Invariants:

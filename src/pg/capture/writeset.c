@@ -104,6 +104,7 @@ static struct
 	bool		escalated;		/* row keys have become relation keys */
 	bool		joined;			/* value keys have become one of their table */
 	bool		has_utility;	/* or had, before a rollback to a savepoint */
+	bool		has_emptied;	/* likewise */
 	bool		changes_reference;	/* likewise */
 	uint32		n_reference_locks;	/* including those that were rolled back */
 	uint64		reference_locks[REFERENCE_LOCKS_MAX];	/* their hashes */
@@ -226,6 +227,7 @@ void writeset_reset(void)
 	ws.n_ops = 0;
 	ws.lock_end = 0;
 	ws.has_utility = false;
+	ws.has_emptied = false;
 	ws.changes_reference = false;
 	ws.n_reference_locks = ws.first_reference_lock = 0;
 	ws.command_running = false;
@@ -261,6 +263,16 @@ void writeset_reset(void)
 bool writeset_has_utility(void)
 {
 	return ws.has_utility;
+}
+
+void writeset_keep_whole(void)
+{
+	ws.has_utility = true;
+}
+
+bool writeset_has_emptied(void)
+{
+	return ws.has_emptied;
 }
 
 bool writeset_has_ops(void)
@@ -938,6 +950,31 @@ void writeset_rewritten(Relation rel, TupleTableSlot *slot)
 void writeset_emptied(Relation rel)
 {
 	announce_path(relation_entry_full(rel)->info);
+}
+
+void writeset_empty(Relation rel, Oid relid, uint8 flags)
+{
+	RelationEntry *entry = relation_entry_full(rel);
+	RelationEntry *locked = relation_entry(relid);
+	char	   *schema = get_namespace_name(get_rel_namespace(relid));
+	char	   *name = get_rel_name(relid);
+	int64		relno = announce(entry, entry->info);
+
+	/* A transaction that has only read the relation can have its key in any group (parts.h). */
+	if (flags & EMPTY_CONCURRENTLY)
+		writeset_entry_lock(locked, ExclusiveLock);
+	else
+		append_key(locked->hash, KEY_REL_ACCESS_EXCLUSIVE, locked, false, true);
+	ws.has_emptied = true;
+	record_begin('Z');
+	put_varint(relno);
+	put_u8(flags | (locked != entry ? EMPTY_PARENT : 0));
+	if (locked != entry)
+	{
+		put_bytes(schema, strlen(schema));
+		put_bytes(name, strlen(name));
+	}
+	record_end();
 }
 
 void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupleMode mode, bool is_hot)

@@ -17,6 +17,8 @@
  *   'L' row lock: varint relno, u8 mode (LockTupleMode), u8 old (1 or 2), tuple; means nothing without a record that changes something
  *                 Since rows format 1, old may be 3: the tuple has the columns of unique indexes, and all others are "unchanged".
  *   'T' table lock: varint relno, u8 mode (LOCKMODE); likewise
+ *   'Z' empty:    varint relno, u8 flags (EMPTY_*): TRUNCATE or REFRESH MATERIALIZED VIEW has discarded the rows. With EMPTY_PARENT, string schema and
+ *                 string name follow: the record only tells logical decoding of that partitioned table, and relno says which part has it. Since rows format 2.
  *   'X' utility:  opaque here, src/pg/ddl
  *   'N' notify:   string channel, string payload; since version 0.4, which writes it when all members read entry format 5
  * Strings are varint length + bytes. A tuple is varint natts, then per column u8 form: 0 null, 1 unchanged (big value that the update did not touch),
@@ -44,10 +46,22 @@
 #include "storage/lock.h"
 #include "utils/rel.h"
 
+/* The flags of a 'Z' record. */
+#define EMPTY_FIRST				0x01	/* it begins a command */
+#define EMPTY_PARENT			0x02
+#define EMPTY_CASCADE			0x04
+#define EMPTY_RESTART_IDENTITY	0x08
+#define EMPTY_REFRESH			0x10	/* of a materialized view, whose new rows follow */
+#define EMPTY_CONCURRENTLY		0x20
+#define EMPTY_NO_DATA			0x40
+
 /* The node whose branch serves a remote group. remote_init() sets this. */
 extern NdNodeId (*writeset_remote_place) (NdGroupId group);
 
 extern bool writeset_has_utility(void);		/* a utility command is, or was, among them */
+/* Treat the transaction as if it had a utility command: a part in every group, and the whole body in the first. */
+extern void writeset_keep_whole(void);
+extern bool writeset_has_emptied(void);		/* a 'Z' record is, or was, among them */
 extern bool writeset_has_ops(void);			/* rows or utility commands: the transaction must go through the log */
 extern uint64 writeset_body_len(void);		/* bytes */
 /* The length of the body's prefix that only a rollback can change. */
@@ -105,6 +119,8 @@ extern void writeset_move(Relation rel, HeapTuple old);
 extern void writeset_rewritten(Relation rel, TupleTableSlot *slot);
 /* Before the record that empties it: what a replica needs to make its indexes anew. */
 extern void writeset_emptied(Relation rel);
+/* Append a 'Z' record and its key. `relid` is the relation itself, or a partitioned table that is truncated with it. */
+extern void writeset_empty(Relation rel, Oid relid, uint8 flags);
 /* LOCK TABLE: others must not have changed the table meanwhile, nor change it before this transaction has taken effect. */
 extern void writeset_table_lock(Relation rel, LOCKMODE mode);
 /*

@@ -13,6 +13,7 @@
 
 #include "ddl_internal.h"
 #include "preexisting.h"
+#include "truncate.h"
 
 #include "capture/writeset_internal.h"
 #include "session/commit_prepare.h"
@@ -535,6 +536,8 @@ static bool changes_schema(void)
 {
 	KeySource source;
 
+	if (truncate_wants_preparation())
+		return true;
 	return writeset_has_utility() && writeset_key_source(ddl_global_key(), &source) &&
 		   source.mode == DDL_GLOBAL_KEY_MODE;
 }

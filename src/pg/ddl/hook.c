@@ -38,6 +38,7 @@
 #include "row_access.h"
 #include "sharded.h"
 #include "table_locks.h"
+#include "truncate.h"
 #include "type_oids.h"
 
 #include "hooks.h"
@@ -491,6 +492,8 @@ run_schema_command(void *arg)
 	if ((IsolationIsSerializable() || (IsolationUsesXactSnapshot() && replicas_are_partial())) &&
 		!IsA(c->stmt, VariableSetStmt))
 		read_before_utility(call->pstmt, call->context);
+	if (truncate_run_command(c->stmt, run_callback, call))
+		return;
 	ddl_classify_and_reserve(c);
 	if (!nodedb_replicate_ddl)
 	{

@@ -4,6 +4,8 @@
  * A replica that ran the query would get other rows by random(), by LIMIT or DISTINCT ON without a full order, by sums of floats in another order, or
  * an error where the origin had none. So CREATE and REFRESH are WITH NO DATA there, and the rows follow as insertions, in the same transaction.
  *
+ * REFRESH is normally a data change (truncate.c). The rest of this comment applies while a member runs 0.6, when it is a schema change.
+ *
  * REFRESH disturbs no reader on a replica: the old rows are deleted there, not their file, so whoever reads the view goes on with what his snapshot
  * shows. Without CONCURRENTLY the origin waits for its readers, as in PostgreSQL; a replica would wait for its own with everything else that it has to apply.
  * So it takes a new file only where nobody reads at the moment.
@@ -12,19 +14,16 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "truncate.h"
 
 #include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "commands/matview.h"
-#include "executor/executor.h"
-#include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
-#include "utils/snapmgr.h"
 
 /* Where the command says whether it is to have rows; NULL: it is about no materialized view. */
 static bool *
@@ -62,26 +61,6 @@ ddl_matview_rows(DdlCommand *c)
 
 /* ---- on a replica ---- */
 
-static void
-delete_rows(RangeVar *name)
-{
-	Relation	rel = table_openrv(name, ExclusiveLock);
-	Snapshot	snapshot = RegisterSnapshot(GetLatestSnapshot());
-	TableScanDesc scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
-	TupleTableSlot *slot = table_slot_create(rel, NULL);
-
-	while (table_scan_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		CHECK_FOR_INTERRUPTS();
-		simple_table_tuple_delete(rel, &slot->tts_tid, snapshot);
-	}
-	ExecDropSingleTupleTableSlot(slot);
-	table_endscan(scan);
-	UnregisterSnapshot(snapshot);
-	table_close(rel, NoLock);
-	CommandCounterIncrement();
-}
-
 /* Whoever reads it keeps a lock to the end of his transaction. */
 static bool
 is_read(RangeVar *name)
@@ -94,7 +73,7 @@ refill(RefreshMatViewStmt *refresh)
 {
 	Relation	rel;
 
-	delete_rows(refresh->relation);
+	truncate_delete_rows(RangeVarGetRelid(refresh->relation, ExclusiveLock, false));
 	rel = table_openrv(refresh->relation, NoLock);
 	if (RelationIsPopulated(rel) == refresh->skipData)
 		SetMatViewPopulatedState(rel, !refresh->skipData);

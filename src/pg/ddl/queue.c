@@ -19,6 +19,7 @@
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
+#include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
@@ -132,7 +133,12 @@ wait_for_earlier(Node *stmt, List *relids)
 
 	foreach(lc, relids)
 		if (table_locks_local_mode(lfirst_oid(lc)) < ShareLock)
+		{
+			/* The applier's lock counts if it stands for another node's TRUNCATE, REFRESH or LOCK TABLE. */
+			LockRelationOid(lfirst_oid(lc), RowShareLock);
+			UnlockRelationOid(lfirst_oid(lc), RowShareLock);
 			ddl_wait_for_holders(lfirst_oid(lc), waits_for(stmt));
+		}
 }
 
 /* All databases use the home database's queue, because they share the global key. */

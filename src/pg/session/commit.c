@@ -1087,7 +1087,7 @@ commit_pre_commit(void)
 
 	tx.granted = true;
 	tx.ticket = slot->ticket;
-	tx.schema_change = writeset_has_utility();
+	tx.schema_change = writeset_has_utility() || writeset_has_emptied();
 	STOP_EVENT("granted");
 	/* The entry is committed: a cancel would only move the work to the applier. Termination is still possible. */
 	HOLD_CANCEL_INTERRUPTS();

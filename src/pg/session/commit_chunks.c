@@ -212,7 +212,7 @@ static NdGroupId find_only_group(void)
 
 	if (parts_groups() == 1)
 		return PLACEMENT_DEFAULT;
-	if (count == 0 || writeset_has_utility())
+	if (count == 0 || writeset_has_utility() || writeset_has_emptied())
 		return 0;
 	for (int64 i = 1; i < count; i++)
 		if (groups[i] != groups[0])

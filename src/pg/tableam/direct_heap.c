@@ -10,9 +10,9 @@
  * transaction. If they counted more than the access method did, the table is scanned before the
  * commit for the versions that this transaction created or deleted.
  *
- * A table that gets a new file outside a command that nodedb handles was truncated. That is
- * replicated as a deletion of each row. Any other exchange of its file is refused, like all direct
- * changes of the catalogs (ddl/catalog_guard.c).
+ * A table that gets a new file outside a schema change was truncated (ddl/truncate.c). While a member
+ * runs 0.6, that is replicated as a deletion of each row. Any other exchange of its file is refused,
+ * like all direct changes of the catalogs (ddl/catalog_guard.c).
  *
  * Invariants:
  * 1. The access method's changes are counted in the same way as the statistics. An aborted
@@ -29,6 +29,7 @@
 
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
+#include "ddl/truncate.h"
 #include "session/local_writers.h"
 #include "session/session.h"
 #include "transaction_end.h"
@@ -264,7 +265,7 @@ void direct_heap_at_xact(XactEvent event)
 
 /* ---- files ---- */
 
-/* Is an existing replicated table getting a new file outside a command that nodedb handles? */
+/* Is an existing replicated table losing its rows outside a schema change? */
 static bool is_truncated_directly(Relation rel)
 {
 	return nodedb_shared != NULL && !apply_active && !creating_extension &&
@@ -275,18 +276,14 @@ static bool is_truncated_directly(Relation rel)
 		   !ddl_is_running() && nodedb_relid_is_distributed(RelationGetRelid(rel));
 }
 
-void direct_heap_new_file(Relation rel)
+static void capture_deletions(Relation rel)
 {
 	TupleTableSlot *slot;
 	TableScanDesc scan;
 	Snapshot snapshot;
 
-	if (!is_truncated_directly(rel) || !tableam_captures(rel))
-		return;
 	if (row_storage_is_remote(rel))
 		raise_bypassed(rel, "The table is stored on other nodes.");
-	/* The caller stores the new file's number next. */
-	catalog_guard_accept(RelationRelationId, RelationGetRelid(rel), GetCurrentCommandId(false));
 	/* This key conflicts with concurrent changes on other nodes that the scan cannot see. */
 	writeset_relation_lock(RelationGetRelid(rel), AccessExclusiveLock);
 	slot = table_slot_create(rel, NULL);
@@ -297,6 +294,17 @@ void direct_heap_new_file(Relation rel)
 	heap_endscan(scan);
 	UnregisterSnapshot(snapshot);
 	ExecDropSingleTupleTableSlot(slot);
+}
+
+void direct_heap_truncate(Relation rel, bool gets_new_file)
+{
+	if (!is_truncated_directly(rel))
+		return;
+	if (!truncate_capture(rel) && tableam_captures(rel))
+		capture_deletions(rel);
+	/* The caller stores the new file's number next. */
+	if (gets_new_file)
+		catalog_guard_accept(RelationRelationId, RelationGetRelid(rel), GetCurrentCommandId(false));
 }
 
 void direct_heap_init(void)

@@ -11,7 +11,7 @@
 extern void direct_heap_init(void);
 /* Count rows that heap changed on behalf of the access method. */
 extern void direct_heap_note(Relation rel, int64 rows);
-/* The table is about to get a new, empty file. */
-extern void direct_heap_new_file(Relation rel);
+/* The table is about to get a new, empty file, or to have its file truncated. */
+extern void direct_heap_truncate(Relation rel, bool gets_new_file);
 
 #endif

@@ -137,9 +137,16 @@ static void index_validate_scan(Relation table_rel, Relation index_rel, IndexInf
 
 static void relation_set_new_filelocator(Relation rel, const RelFileLocator *node, char persistence, TransactionId *freeze_xid, MultiXactId *min_multi)
 {
-	direct_heap_new_file(rel);
+	direct_heap_truncate(rel, true);
 	index_notes_keep_settings(rel);
 	tableam_heap->relation_set_new_filelocator(rel, node, persistence, freeze_xid, min_multi);
+}
+
+/* TRUNCATE does this instead if the file is new in the current subtransaction. */
+static void relation_nontransactional_truncate(Relation rel)
+{
+	direct_heap_truncate(rel, false);
+	tableam_heap->relation_nontransactional_truncate(rel);
 }
 
 Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
@@ -167,6 +174,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		routine.index_build_range_scan = index_build_range_scan;
 		routine.index_validate_scan = index_validate_scan;
 		routine.relation_set_new_filelocator = relation_set_new_filelocator;
+		routine.relation_nontransactional_truncate = relation_nontransactional_truncate;
 		CacheRegisterRelcacheCallback(swap_again, (Datum) 0);
 		direct_heap_init();
 		tableam_heap = heap;

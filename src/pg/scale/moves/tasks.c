@@ -6,6 +6,7 @@
 #include "moves_internal.h"
 
 #include "apply/replay.h"
+#include "ddl/truncate.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "state/replica/held_rows.h"
@@ -216,25 +217,6 @@ static bool has_pages(Relation rel)
 	return smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 0;
 }
 
-/* REINDEX would inline and fold the functions of an index, and fail if one of them does. */
-static void replace_files(Oid relid)
-{
-	Relation rel = table_open(relid, AccessExclusiveLock);
-	ListCell *cell;
-
-	RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
-	foreach (cell, RelationGetIndexList(rel))
-	{
-		Relation index = index_open(lfirst_oid(cell), AccessExclusiveLock);
-
-		TransferPredicateLocksToHeapRelation(index);
-		RelationSetNewRelfilenumber(index, index->rd_rel->relpersistence);
-		index_build(rel, index, BuildDummyIndexInfo(index), true, false);
-		index_close(index, NoLock);
-	}
-	table_close(rel, NoLock);
-}
-
 /* The planner needs the sizes that the table and its indexes have on a replica. */
 static void restore_size(const FormData_pg_class *old)
 {
@@ -258,11 +240,7 @@ static void truncate_table(Relation rel)
 
 	for (int i = 0; i < list_length(relids); i++)
 		(void) nodedb_pg_class(list_nth_oid(relids, i), &old[i]);
-	replace_files(relid);
-	if (OidIsValid(old[0].reltoastrelid))
-		replace_files(old[0].reltoastrelid);
-	pgstat_count_truncate(rel);
-	CommandCounterIncrement();
+	truncate_replace_files(relid);
 	for (int i = 0; i < list_length(relids); i++)
 		restore_size(&old[i]);
 	CommandCounterIncrement();

@@ -1,0 +1,268 @@
+#!/usr/bin/env python3
+"""TRUNCATE and REFRESH MATERIALIZED VIEW are data changes that lock only their own relations.
+
+The long tests repeat the main cases with several data groups, and with a replication factor.
+"""
+import contextlib
+import os
+import subprocess
+
+from harness import Cluster, Error, equal, long_test, main, poll, same_everywhere, setup, test
+from cluster import BIN
+from large import applied
+from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
+from scenario import wait_until_blocked
+import replicas
+import untidy
+
+CONF = ["wal_level = logical", "autovacuum = off", "nodedb.bulk_wait = 5min"]
+setup(nodes=3, conf=CONF)
+
+# Each line runs in the cluster and in a database that nodedb does not replicate.
+SCRIPT = """
+    CREATE TABLE a (id serial PRIMARY KEY, t text); CREATE TABLE b (id int REFERENCES a)
+    CREATE TABLE p (id int, t text) PARTITION BY RANGE (id); CREATE TABLE seen (n int)
+    CREATE TABLE p1 PARTITION OF p FOR VALUES FROM (0) TO (5)
+    CREATE TABLE p2 PARTITION OF p DEFAULT
+    CREATE TABLE top (id int); CREATE TABLE below () INHERITS (top); CREATE TEMP TABLE tmp (id int)
+    SELECT nodedb.place_table('a', 2), nodedb.place_table('b', 3), nodedb.place_table('top', 2), \
+        nodedb.place_table('p1', 2), nodedb.place_table('p2', 3)
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN \
+        INSERT INTO seen SELECT count(*) FROM top; INSERT INTO top VALUES (TG_ARGV[0]::int); \
+        RETURN NULL; END$$
+    INSERT INTO a (t) VALUES ('x'), ('y'); INSERT INTO b VALUES (1); INSERT INTO p VALUES (1), (7)
+    INSERT INTO top VALUES (1); INSERT INTO below VALUES (2); INSERT INTO tmp VALUES (1)
+    TRUNCATE a
+    TRUNCATE ONLY p
+    TRUNCATE b, missing
+    TRUNCATE ONLY top, tmp; SELECT * FROM top UNION ALL SELECT * FROM tmp
+    INSERT INTO a (t) VALUES ('z'); TRUNCATE a RESTART IDENTITY CASCADE; \
+        INSERT INTO a (t) VALUES ('1'), ('2'); \
+        INSERT INTO b VALUES (2); SELECT * FROM a, b ORDER BY 1
+    INSERT INTO a (t) VALUES ('3') RETURNING id
+    INSERT INTO p VALUES (2), (8); TRUNCATE p; INSERT INTO p VALUES (3), (9); TRUNCATE p1
+    TRUNCATE b; INSERT INTO b VALUES (1); TRUNCATE b; INSERT INTO b VALUES (2), (3); \
+        DELETE FROM b WHERE id = 2
+    BEGIN; INSERT INTO p VALUES (4); SAVEPOINT s; TRUNCATE p1; INSERT INTO p VALUES (0)
+    ROLLBACK TO s; UPDATE p SET t = 'kept'; COMMIT; SELECT * FROM p ORDER BY 1
+    BEGIN; TRUNCATE a, b; ROLLBACK
+    BEGIN ISOLATION LEVEL SERIALIZABLE; TRUNCATE b; INSERT INTO b SELECT count(*) + 1 FROM b; COMMIT
+    BEGIN; TRUNCATE p2; COPY p2 (id) FROM PROGRAM 'seq 10 12' (FREEZE); COMMIT
+    CREATE TRIGGER early BEFORE TRUNCATE ON top EXECUTE FUNCTION note(10); \
+        CREATE TRIGGER late AFTER TRUNCATE ON top EXECUTE FUNCTION note(20); \
+        ALTER TABLE top ENABLE ALWAYS TRIGGER early
+    TRUNCATE top
+    TRUNCATE b; ALTER TABLE b RENAME TO b2; INSERT INTO b2 VALUES (1); ALTER TABLE b2 RENAME TO b
+    CREATE MATERIALIZED VIEW v AS SELECT * FROM p WITH NO DATA; CREATE UNIQUE INDEX ON v (id)
+    REFRESH MATERIALIZED VIEW CONCURRENTLY v
+    REFRESH MATERIALIZED VIEW v
+    REFRESH MATERIALIZED VIEW v WITH NO DATA
+    SELECT * FROM v
+    REFRESH MATERIALIZED VIEW v; DELETE FROM p WHERE id = 11; \
+        REFRESH MATERIALIZED VIEW CONCURRENTLY v
+    INSERT INTO p VALUES (13); REFRESH MATERIALIZED VIEW CONCURRENTLY v
+    REFRESH MATERIALIZED VIEW a
+"""
+LOAD = "INSERT INTO {0} SELECT g, repeat(md5(g::text), 30) FROM generate_series(1, 4000) g"
+
+
+def outcome(session, sql):
+    try:
+        return session.execute(sql)
+    except Error as error:
+        return error.sqlstate
+
+
+def same_rows(c, query, wanted):
+    for node in c.running():
+        equal(c.execute(node, query), wanted, "%s on node %d" % (query, node))
+
+
+def changes(c, node):
+    return [row[0] for row in c.execute(
+        node, "SELECT data FROM pg_logical_slot_get_changes('seen', NULL, NULL)"
+        " WHERE data ~ '^table public'")]
+
+
+def run_script(c, has_groups=True):
+    with c.connect(1, SECONDS) as ours, c.connect(1, database=untidy.DATABASE) as plain:
+        for line in SCRIPT.strip().splitlines():
+            if "nodedb." not in line:
+                equal(outcome(ours, line), outcome(plain, line), line)
+            elif has_groups:
+                ours.execute(line)
+        for table in "a", "b", "p", "top", "seen", "v":
+            query = "SELECT t::text FROM %s t ORDER BY 1" % table
+            same_rows(c, query, plain.execute(query))
+
+
+def load_four_tables(c, groups=(1, 1, 1, 1)):
+    """As pg_restore -j 4 does. Bulk appliers replay each load on the replicas of its table."""
+    names = ["load%d" % i for i in range(4)]
+    make(c, ";".join("CREATE TABLE %s (id int PRIMARY KEY, pad text);"
+                     " SELECT nodedb.place_table('%s', %d)" % (name, name, group)
+                     for name, group in zip(names, groups)))
+    before = {node: applied(c, node) for node in (2, 3)}
+    with contextlib.ExitStack() as stack:
+        sessions = [stack.enter_context(Session(c, 1)) for _ in names]
+        for session, name in zip(sessions, names):
+            session.execute("BEGIN; TRUNCATE ONLY " + name)
+        for session, name in zip(sessions, names):
+            session.start(LOAD.format(name) + "; COMMIT")
+        equal([session.end(120) for session in sessions], ["ok"] * 4)
+    for node in 2, 3:
+        held = sum(not c.factor or group == 1 or node in replicas.holders(c, group)
+                   for group in groups)
+        poll("%d loads on node %d" % (held, node),
+             lambda node=node, held=held: applied(c, node) == before[node] + held, SECONDS)
+    for name in names:
+        same_rows(c, "SELECT count(*) FROM " + name, [("4000",)])
+
+
+def decode_on_all_nodes(c):
+    """One TRUNCATE stays one message, between the same rows."""
+    for node in c:
+        c.execute(node, "SELECT pg_create_logical_replication_slot('seen', 'test_decoding')")
+    c.execute(2, "INSERT INTO p VALUES (1), (20); TRUNCATE a, p RESTART IDENTITY CASCADE;"
+                 "INSERT INTO p VALUES (21), (2); TRUNCATE p1; TRUNCATE b")
+    c.execute(2, "TRUNCATE p2")
+    c.wait_caught_up()
+    wanted = changes(c, 2)
+    equal(wanted[2], "table public.a, public.p, public.p1, public.p2, public.b: TRUNCATE:"
+                     " restart_seqs cascade")
+    equal(len(wanted), 8)
+    for node in 1, 3:
+        equal(changes(c, node), wanted, "node %d" % node)
+    for node in c:
+        c.execute(node, "SELECT pg_drop_replication_slot('seen')")
+
+
+@test
+def results_are_those_of_postgresql(c):
+    run_script(c, has_groups=False)
+    decode_on_all_nodes(c)
+
+
+@test
+def only_users_of_the_relations_wait(c):
+    make(c, "CREATE TABLE held (id int); CREATE TABLE free (id int); CREATE TABLE swapped (id int);"
+            "CREATE MATERIALIZED VIEW report AS SELECT 1; INSERT INTO swapped VALUES (1)")
+    with Session(c, 1) as holder, Session(c, 2) as waiter, Session(c, 3) as other:
+        other.execute("SET lock_timeout = '20s'; BEGIN; CREATE TABLE migrated (id int)")
+        holder.execute("SET lock_timeout = '20s'; BEGIN; TRUNCATE held;"
+                       "REFRESH MATERIALIZED VIEW report; INSERT INTO held VALUES (7)")
+        other.execute("COMMIT")
+        waiter.start("COMMENT ON TABLE held IS 'waits without the schema lock'")
+        wait_until_blocked(c, waiter, holder)
+        other.execute("TRUNCATE free; ALTER TABLE free ADD n int")
+        holder.execute("COMMIT")
+        equal(waiter.end(), "ok")
+
+        holder.execute("BEGIN; ALTER TABLE held RENAME TO old; ALTER TABLE swapped RENAME TO held")
+        waiter.start("TRUNCATE held")
+        wait_until_blocked(c, waiter, holder)
+        holder.execute("COMMIT")
+        equal(waiter.end(), "ok")
+    same_rows(c, "SELECT (SELECT count(*) FROM held), (SELECT id FROM old)", [("0", "7")])
+
+
+@test
+def an_older_snapshot_sees_the_refreshed_rows(c):
+    make(c, "CREATE MATERIALIZED VIEW drawn AS SELECT random() FROM generate_series(1, 3)")
+    with Session(c, 2) as reader:
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        c.execute(1, "REFRESH MATERIALIZED VIEW drawn")
+        equal(reader.execute("TABLE drawn"), c.execute(1, "TABLE drawn"))
+
+
+@test
+def many_tables_are_emptied_before_the_commit(c):
+    names = ["many%d" % i for i in range(12)]
+    make(c, ";".join("CREATE TABLE %s AS SELECT 1 AS id" % name for name in names),
+         "CREATE TABLE beside (id int)")
+    stop_applier(c, 2, "bulk-read")
+    with Session(c, 1) as session:
+        session.start("TRUNCATE " + ", ".join(names))
+        stopped(c, 2, "bulk-read")
+        for node in c:
+            c.execute(node, "INSERT INTO beside VALUES (1)")
+        equal(session.busy(), True)
+        stop_applier(c, 2, "")
+        release(c, 2, "bulk-read")
+        equal(session.end(), "ok")
+    same_rows(c, "SELECT count(*) FROM many11", [("0",)])
+
+
+@long_test
+def four_tables_are_loaded_at_once(c):
+    load_four_tables(c)
+    c.execute(1, "ALTER TABLE load0 ADD n serial")
+    before = applied(c, 2)
+    c.execute(1, "TRUNCATE load0 RESTART IDENTITY;" + LOAD.format("load0"))
+    poll("the bulk applier's commit", lambda: applied(c, 2) == before + 1, SECONDS)
+    same_everywhere(c, "load0")
+
+
+@long_test
+def a_later_replay_needs_no_privilege(c):
+    make(c, "CREATE ROLE loader; CREATE TABLE late (id int); INSERT INTO late VALUES (1);"
+            "GRANT TRUNCATE ON late TO loader")
+    c.execute(3, "SET nodedb.replicate_ddl = off; REVOKE TRUNCATE ON late FROM loader")
+    c.stop(3)
+    c.execute(1, "SET ROLE loader; TRUNCATE late")
+    c.execute(1, "INSERT INTO late VALUES (2)")
+    c.start(3)
+    c.wait_ready()
+    same_rows(c, "TABLE late", [("2",)])
+    c.execute(3, "SET nodedb.replicate_ddl = off; GRANT TRUNCATE ON late TO loader")
+    directory = os.path.join(c.servers[1].data, "nodedb")
+    text = subprocess.run([os.path.join(BIN, "nodedb_logdump"), "--rows", directory],
+                          check=False, stdout=subprocess.PIPE, text=True).stdout
+    equal("EMPTY public.late: by TRUNCATE" in text, True)
+
+
+def subscribe_to_truncations(c, group):
+    """The second TRUNCATE of a transaction keeps the file, which takes another path."""
+    table = "CREATE TABLE fed (id int PRIMARY KEY)"
+    make(c, table, "SELECT nodedb.place_table('fed', %d)" % group)
+    with c.connect(1, database=untidy.DATABASE) as source:
+        source.execute(table + "; INSERT INTO fed VALUES (1); CREATE PUBLICATION fed FOR TABLE fed")
+        source.execute("SELECT pg_create_logical_replication_slot('fed', 'pgoutput')")
+        c.execute(1, "CREATE SUBSCRIPTION fed CONNECTION '%s' PUBLICATION fed"
+                     " WITH (create_slot = off)" % c.dsn(1, untidy.DATABASE))
+        poll("the copy", lambda: local(c, 1, "SELECT srsubstate FROM pg_subscription_rel") == "r")
+        source.execute("TRUNCATE fed; INSERT INTO fed VALUES (2);"
+                       "TRUNCATE fed; INSERT INTO fed VALUES (3)")
+        poll("the last row", lambda: c.value(1, "SELECT max(id) FROM fed") == "3", SECONDS)
+        c.execute(1, "DROP SUBSCRIPTION fed")
+    same_rows(c, "TABLE fed", [("3",)])
+
+
+@long_test
+def a_subscription_truncates(c):
+    subscribe_to_truncations(c, 1)
+
+
+@long_test
+def several_data_groups(_):
+    with Cluster(conf=CONF, init_options="data_groups => 3") as c:
+        run_script(c)
+        decode_on_all_nodes(c)
+        load_four_tables(c, (1, 2, 3, 3))
+
+
+@long_test
+def a_replication_factor(_):
+    with Cluster(conf=CONF, factor=2, init_options="data_groups => 3") as c:
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [2, 3])
+        replicas.place(c, 3, [1, 3])
+        run_script(c)
+        load_four_tables(c, (1, 2, 2, 3))
+        subscribe_to_truncations(c, 2)
+        for table in "a", "p1", "top", "load1", "fed":
+            equal(local(c, 1, "SELECT (pg_stat_file(pg_relation_filepath($1))).size", table), "0")
+
+
+if __name__ == "__main__":
+    main()
