@@ -387,7 +387,7 @@ static void reindex_listed(const UtilityCall *call, Oid relid, bool concurrently
  * cannot be switched across commits, so another role's partitions need the whole command. It then
  * takes those locks on all nodes. Returns true in that case.
  */
-static bool lock_partitions_of_others(const List *partitions)
+static bool lock_partitions_of_others(const ReindexStmt *stmt, const List *partitions)
 {
 	bool may_name_all = true;
 	ListCell *cell;
@@ -396,7 +396,7 @@ static bool lock_partitions_of_others(const List *partitions)
 		may_name_all &= may_name(lfirst_oid(cell));
 	if (may_name_all)
 		return false;
-	foreach (cell, partitions)
+	foreach (cell, find_all_inheritors(find_named(stmt->relation), NoLock, NULL))
 		if (serving_check().ready)
 			(void) table_locks_acquire(table_of(lfirst_oid(cell)), ShareLock, TABLE_LOCK_QUEUE);
 	return true;
@@ -409,7 +409,7 @@ static void run_reindex(UtilityCall *call, const ReindexStmt *stmt, bool may_com
 	List *relids = may_commit && may_use_tablespace(stmt) ? list_reindexed(stmt) : NIL;
 	ListCell *cell;
 
-	if (!includes_replicated_table(relids) || (concurrently && lock_partitions_of_others(relids)))
+	if (!includes_replicated_table(relids) || (concurrently && lock_partitions_of_others(stmt, relids)))
 	{
 		if (!concurrently)
 			lock_named(stmt->relation, ExclusiveLock, may_maintain);
