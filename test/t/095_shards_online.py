@@ -66,6 +66,24 @@ def smoke(c):
 		rows = c.digest(1, "t")
 
 
+@test
+def the_last_pass_on_another_node_delays_no_other_table(c):
+	make(c, "CREATE TABLE switched (id int PRIMARY KEY)", "INSERT INTO switched SELECT generate_series(1, 100)", "CREATE TABLE unswitched (id int PRIMARY KEY)")
+	stop_applier(c, 2, "shards-locked")
+	with Session(c, 1) as session:
+		session.start("SELECT nodedb.create_distributed_table('switched', 'id', 2)")
+		stopped(c, 2, "shards-locked")
+		stop_applier(c, 2, "")
+		for i in c:
+			c.execute(i, "INSERT INTO unswitched VALUES ($1)", i)
+		equal(c.value(2, "SELECT count(*) FROM unswitched"), "3")
+		release(c, 2, "shards-locked")
+		equal(session.end(), "ok")
+	same_everywhere(c, "switched")
+	equal(ways(c, 2, "switched"), (1, 0))
+	nothing_is_left(c)
+
+
 # ---- transactions that strengthen their locks ----
 
 def sharding_commands(table):

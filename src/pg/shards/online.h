@@ -19,7 +19,8 @@
  *    copy are younger than every snapshot that was taken before the last moment: to those the table is empty, as it is with PostgreSQL's own rewriting ALTER TABLE; a snapshot
  *    taken later sees all of them, and meanwhile nobody else can change the table.
  * 2. A copy is taken by a switcher only that has changed nothing in its transaction, so that what is committed is all that there is to see; by an applier only when the schema change is
- *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. All others copy the rows under the lock.
+ *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. A bulk applier takes it while it prepares the schema change,
+ *    because the last pass grows with the table and must not delay other commits. All others, and a preparation that starts again, copy the rows under the lock.
  * 3. Whether a node takes what it has prepared or copies under the lock, the same rows end in the same tables. No node needs another's copy.
  * 4. The builder holds ACCESS SHARE on the table and its shards until it yields: what it copies has the same columns and files all the time. It gives way to whoever waits for more.
  */

@@ -73,7 +73,8 @@ wait_for(ShardsPhase from, ShardsPhase wanted)
 			return true;
 		if (!alive || now != from)
 			return false;
-		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
+		/* The raft worker would take a long wait of class Extension for a stall (raft_worker/prepare_progress.c). */
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, WAIT_EVENT_PARALLEL_FINISH);
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
@@ -115,8 +116,8 @@ bool
 ddl_shards_yield(Oid relid, const char *column, int n_shards)
 {
 	/* Invariant 2 of online.h. */
-	bool		again = apply_active && !apply_alone && apply_can_ask_alone;
-	bool		usable = again || ((!apply_active || apply_alone) && !TransactionIdIsValid(GetTopTransactionIdIfAny()));
+	bool		again = apply_active && !apply_alone && !apply_prepares && apply_can_ask_alone;
+	bool		usable = again || ((!apply_active || apply_alone || apply_prepares) && !TransactionIdIsValid(GetTopTransactionIdIfAny()));
 
 	if (!is_ready(relid, column == NULL ? "" : column, n_shards, usable))
 		return false;
