@@ -26,6 +26,7 @@ typedef enum CallCommand
 	CALL_SEQUENCE = 0, /* release 0.6 sends and serves it in the same messages */
 	CALL_SESSIONS = 1, /* translated for release 0.6 */
 	CALL_ANALYZE = 2,
+	CALL_DATABASE_BUILDER = 3,
 	CALL_COMMANDS
 } CallCommand;
 

@@ -15,6 +15,7 @@
 #include "state/applier/aside_list.h"
 #include "state/replica/automatic_moves.h"
 #include "state/member/mailbox.h"
+#include "state/worker/database_builders.h"
 #include "state/worker/workers.h"
 #include "bulk.h"
 #include "state/commit/preparation.h"
@@ -107,6 +108,7 @@ static const ShmemModule modules[] = {
 	{witness_shmem_size, witness_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
+	{database_builders_shmem_size, database_builders_shmem_init},
 	{lock_shared_size, lock_shared_init},
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},

@@ -2,9 +2,12 @@
 """With scope server, commands on databases and roles work in any database of any node, and hold on
 all nodes when they return."""
 import concurrent.futures
+import contextlib
 import os
+import signal
 
-from harness import equal, fails, long_test, main, needs, poll, same_everywhere, setup, test
+from harness import (equal, fails, fixture, long_test, main, needs, poll, same_everywhere, setup,
+                     test)
 import pq
 from scenario import Session, at_event, release, stop_applier, stopped
 from unprepared import unprepared
@@ -235,7 +238,7 @@ def local_database_makes_room(c):
 def later_schema_change_waits_for_the_origin(c):
     """If the applier locked the template ahead of its turn, the copy would wait forever."""
     stop_applier(c, 1, "database-begin")
-    with unprepared(c, 2), Session(c, 1) as session:
+    with unprepared(c, 1, 2), Session(c, 1) as session:
         session.start("CREATE DATABASE slow TEMPLATE shop")
         stopped(c, 1, "database-begin")
         run(c, 2, "SET nodedb.schema_wait = 0", "SET nodedb.commit_timeout = '1min'",
@@ -302,6 +305,132 @@ def replayed_function_cannot_rename_a_database(c):
     equal(described(c, "taken"), None)
 
 
+def late_copies(c):
+    """How often the nodes have copied a template while their other commits waited."""
+    return sum(c.log(i).count("copying the template of new database") for i in c)
+
+
+@contextlib.contextmanager
+def copying(c, event, command, nodes=(1, 2, 3)):
+    """Node 1 runs the command. Within the block, the builders of these nodes stand at the event."""
+    for i in nodes:
+        stop_applier(c, i, event)
+    with Session(c, 1) as session:
+        session.start(command)
+        builders = {i: stopped(c, i, event) for i in nodes}
+        for i in nodes:
+            stop_applier(c, i, "")
+        try:
+            yield session, builders
+        finally:
+            for i in set(nodes) & set(c.running()):
+                release(c, i, event)
+        session.end()
+
+
+def login_waits(c, i):
+    return c.execute(i, "SELECT 1 FROM pg_locks WHERE NOT granted AND mode = 'RowExclusiveLock'"
+                     " AND classid = 'pg_database'::regclass")
+
+
+@fixture
+def template(c):
+    run(c, 1, "CREATE DATABASE pattern", "CREATE TABLE beside (id int)")
+    run(c, 1, "CREATE TABLE t AS SELECT 1 AS id", database="pattern")
+
+
+@test
+def copy_delays_only_the_users_of_its_template(c):
+    before = late_copies(c)
+    with concurrent.futures.ThreadPoolExecutor() as pool, \
+            copying(c, "database-copying", "CREATE DATABASE big TEMPLATE pattern") as (session, _):
+        for i in c:
+            run(c, i, "INSERT INTO beside VALUES (1)")
+        run(c, 2, "CREATE INDEX CONCURRENTLY ON beside (id)", "CREATE ROLE meanwhile",
+            "CREATE DATABASE parallel TEMPLATE pattern OWNER meanwhile")
+        writer = pool.submit(run, c, 3, "INSERT INTO t VALUES (2)", database="pattern")
+        poll("the login to wait", lambda: login_waits(c, 3))
+        assert session.busy()
+    writer.result()
+    equal(session.outcome, "ok")
+    equal(on_each(c, "big", "SELECT count(*) FROM t"), ["1"] * 3)
+    equal(late_copies(c), before)
+    fails("2BP01", run, c, 3, "DROP ROLE meanwhile")
+
+
+@test
+def failed_copy_names_its_node_and_leaves_nothing(c):
+    base = os.path.join(c.servers[3].data, "base")
+    os.chmod(base, 0o500)
+    try:
+        error = fails("42501", run, c, 1, "CREATE DATABASE refused")
+    finally:
+        os.chmod(base, 0o700)
+    assert 'on node "node3"' in str(error), error
+    equal(described(c, "refused"), None)
+    wait_for_cleanup(c)
+
+
+@long_test
+def canceled_copy_is_removed(c):
+    run(c, 1, "CREATE ROLE almost")
+    with copying(c, "database-copied", "CREATE DATABASE canceled TEMPLATE pattern OWNER almost") \
+            as (session, _):
+        run(c, 2, "DROP ROLE almost")
+        run(c, 1, "SELECT pg_cancel_backend(%d)" % session.pid)
+        equal(session.end(), "57014")
+        wait_for_cleanup(c)
+    equal(on_each(c, "pattern", "SELECT min(id) FROM t"), ["1"] * 3)
+
+
+@long_test
+def checks_are_repeated_after_the_copy(c):
+    run(c, 1, "CREATE ROLE leaving")
+    for sqlstate, options, other in [("42704", "OWNER leaving", "DROP ROLE leaving"),
+                                     ("42P04", "", "CREATE DATABASE contested")]:
+        with copying(c, "database-copied", "CREATE DATABASE contested " + options) as (session, _):
+            run(c, 2, other)
+        equal(session.outcome, sqlstate)
+    wait_for_cleanup(c)
+
+
+@long_test
+def copy_gives_way_to_a_change_of_its_template(c):
+    """A node without a builder lets a writer in. The other nodes must apply that write."""
+    before = late_copies(c)
+    with copying(c, "database-copied", "CREATE DATABASE written TEMPLATE pattern") \
+            as (session, builders):
+        os.kill(session.pid, signal.SIGSTOP)
+        try:
+            os.kill(builders[3], signal.SIGTERM)
+            run(c, 3, "INSERT INTO t VALUES (77)", database="pattern")
+            for i in c:
+                run(c, i, "INSERT INTO beside VALUES (2)")
+        finally:
+            os.kill(session.pid, signal.SIGCONT)
+    equal(session.outcome, "ok")
+    equal(on_each(c, "written", "SELECT max(id) FROM t"), ["77"] * 3)
+    with copying(c, "database-copying", "CREATE DATABASE commented TEMPLATE pattern") \
+            as (session, _):
+        run(c, 2, "COMMENT ON DATABASE pattern IS 'changed'")
+    equal(session.outcome, "ok")
+    equal(late_copies(c), before)
+    wait_for_cleanup(c)
+
+
+@long_test
+def drop_does_not_wait_for_a_session_that_is_slow_to_exit(c):
+    run(c, 1, "CREATE DATABASE clinging")
+    with connect(c, 3, "clinging") as user:
+        os.kill(user.pid, signal.SIGSTOP)
+        try:
+            run(c, 1, "SET nodedb.schema_wait = 0", "DROP DATABASE clinging WITH (FORCE)")
+            run(c, 3, "SET statement_timeout = '3s'", "SELECT FROM beside")
+        finally:
+            os.kill(user.pid, signal.SIGCONT)
+    wait_for_cleanup(c)
+
+
 @long_test
 def session_on_another_node_blocks_rename_and_template(c):
     run(c, 1, "CREATE DATABASE busy")
@@ -335,6 +464,9 @@ def crash_at_each_step(c):
     for node in (3, 1):
         for event in ("database-copying", "database-copied", "database-named"):
             crash_during(c, node, event, "CREATE DATABASE survivor TEMPLATE source")
+            if node == 1 and event != "database-named":  # The command was not committed.
+                equal(described(c, "survivor"), None)
+                run(c, 1, "CREATE DATABASE survivor TEMPLATE source")
             run(c, node, "INSERT INTO t VALUES (0)", database="survivor")
             equal(on_each(c, "survivor", "SELECT count(*) FROM t"), ["101"] * 3, event)
             if event == "database-named":
@@ -400,7 +532,7 @@ def all_nodes_create_and_drop_concurrently(c):
 @long_test
 def local_database_with_the_same_oid_is_kept(c):
     stop_applier(c, 3, "database-begin")
-    with Session(c, 1) as session, c.connect(3, consistency="local") as local:
+    with unprepared(c, 1), Session(c, 1) as session, c.connect(3, consistency="local") as local:
         local.execute(HERE_ONLY)
         session.start("CREATE DATABASE twin")
         stopped(c, 3, "database-begin")

@@ -6,9 +6,11 @@
 #include "activity/local.h"
 #include "state/commit/sequence_holder.h"
 #include "state/replica/analyze_requests.h"
+#include "state/worker/database_builders.h"
 
 const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SEQUENCE] = {SERVED_BY_RAFT_WORKER, relay_serve},
 	[CALL_SESSIONS] = {SERVED_BY_WORKER, backends_serve},
 	[CALL_ANALYZE] = {SERVED_BY_WORKER, analyze_requests_serve},
+	[CALL_DATABASE_BUILDER] = {SERVED_BY_RAFT_WORKER, database_builders_serve},
 };

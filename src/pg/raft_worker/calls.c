@@ -10,6 +10,7 @@
 #include "worker.h"
 
 #include "call/commands.h"
+#include "state/worker/database_builders.h"
 #include "state/worker/workers.h"
 
 #include "miscadmin.h"
@@ -150,6 +151,7 @@ bool calls_turn(uint64 now_ms)
 	if (had_job)
 		follow_job(now_ms);
 	is_behind = node_calls_work(calls);
+	database_builders_watch();
 	/* A result has been sent by now, unless its caller has given up. */
 	if (job_state == BOX_DONE)
 		set_job_state(BOX_FREE);

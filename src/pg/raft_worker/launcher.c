@@ -220,7 +220,8 @@ static bool is_dispensable(const PGPROC *proc)
 	/* A permanent worker would keep its slot. */
 	if (kind == WORKER_NONE || worker_rows[kind].restart != RESTART_NEVER || pg_backend(proc) < 0)
 		return false;
-	if (kind == WORKER_PARALLEL_APPLIER || kind == WORKER_BULK_APPLIER || kind == WORKER_LOCK_QUEUE)
+	if (kind == WORKER_PARALLEL_APPLIER || kind == WORKER_BULK_APPLIER ||
+		kind == WORKER_LOCK_QUEUE || kind == WORKER_DATABASE_BUILDER)
 		return true;
 	slot = &nodedb_slots[pg_backend(proc)];
 	return slot->pid == proc->pid && (slot->kind == ENTRY_TXN || slot->kind == ENTRY_MARKER) &&

@@ -18,7 +18,7 @@ extern void database_apply(const DdlRecord *record, bool at_origin);
 /*
  * The origin takes its locks only at the entry's turn, so its applier must not start a later schema
  * change before. The origin calls the first function before it proposes the entry, and an applier
- * calls the second before each command. Both hold until the transaction ends.
+ * calls the second before each command.
  */
 extern void database_exclude_replay(void);
 extern void database_await_origin(void);
@@ -28,6 +28,7 @@ extern void database_await_origin(void);
  * command's workers could wait for a transaction that commits after the command.
  */
 extern bool database_try_exclude_commands(void);
+extern Node *database_parse_command(const char *text);
 /* The option of CREATE DATABASE with this name, or NULL if it is absent or DEFAULT. */
 extern DefElem *database_option(const CreatedbStmt *stmt, const char *name);
 

@@ -30,20 +30,20 @@ bool database_read_row(Oid database, FormData_pg_database *form)
 	return true;
 }
 
-static void update_row(const FormData_pg_database *form, bool disown)
+static void update_row(const FormData_pg_database *form, bool sets_owner)
 {
 	Relation catalog = table_open(DatabaseRelationId, RowExclusiveLock);
 	Datum values[Natts_pg_database] = {
 		[Anum_pg_database_datname - 1] = NameGetDatum(&form->datname),
 		[Anum_pg_database_datallowconn - 1] = BoolGetDatum(form->datallowconn),
 		[Anum_pg_database_datistemplate - 1] = BoolGetDatum(form->datistemplate),
-		[Anum_pg_database_datdba - 1] = ObjectIdGetDatum(BOOTSTRAP_SUPERUSERID)};
+		[Anum_pg_database_datdba - 1] = ObjectIdGetDatum(form->datdba)};
 	bool nulls[Natts_pg_database] = {[Anum_pg_database_datacl - 1] = true};
 	bool replaced[Natts_pg_database] = {[Anum_pg_database_datname - 1] = true,
 										[Anum_pg_database_datallowconn - 1] = true,
 										[Anum_pg_database_datistemplate - 1] = true,
-										[Anum_pg_database_datdba - 1] = disown,
-										[Anum_pg_database_datacl - 1] = disown};
+										[Anum_pg_database_datdba - 1] = sets_owner,
+										[Anum_pg_database_datacl - 1] = sets_owner};
 	HeapTuple row;
 
 	/* This excludes DROP DATABASE, but not logins. */
@@ -63,6 +63,12 @@ static void update_row(const FormData_pg_database *form, bool disown)
 void database_write_row(const FormData_pg_database *form)
 {
 	update_row(form, false);
+}
+
+void database_publish(const FormData_pg_database *form)
+{
+	update_row(form, true);
+	recordDependencyOnOwner(DatabaseRelationId, form->oid, form->datdba);
 }
 
 void database_rename(Oid database, const char *name)
@@ -92,7 +98,10 @@ void database_make_room(const char *name)
 
 void database_hide(Oid database)
 {
-	FormData_pg_database form = {.oid = database, .datallowconn = false, .datistemplate = false};
+	FormData_pg_database form = {.oid = database,
+								 .datdba = BOOTSTRAP_SUPERUSERID,
+								 .datallowconn = false,
+								 .datistemplate = false};
 
 	namestrcpy(&form.datname, database_hidden_name(DATABASE_PREFIX_DROPPED, database));
 	update_row(&form, true);

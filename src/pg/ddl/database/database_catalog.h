@@ -15,6 +15,8 @@
 extern bool database_read_row(Oid database, FormData_pg_database *form);
 /* Write the name and the connection and template flags of `form` to its row. */
 extern void database_write_row(const FormData_pg_database *form);
+/* The same for a new hidden database, which also gets the owner in `form`. */
+extern void database_publish(const FormData_pg_database *form);
 extern void database_rename(Oid database, const char *name);
 /* On a replica: rename the node-local database that has this name, if there is one. */
 extern void database_make_room(const char *name);

@@ -5,8 +5,8 @@
  * of a replicated transaction. That transaction only hides the database.
  *
  * Invariants:
- * 1. The catalog is the only record of the work that is left, so a crash loses none of it. If the
- *    worker fails or cannot start, the periodic tasks start it again.
+ * 1. The catalog and the directories are the only record of the work that is left, so a crash loses
+ *    none of it. If the worker fails or cannot start, the periodic tasks start it again.
  * 2. The worker flushes WAL before it removes a file. The commit that hid the database, and whose
  *    ledger row replaces the database's ledger, is therefore durable by then.
  */
@@ -19,10 +19,19 @@
 #include "state/worker/background.h"
 
 #include "access/xact.h"
+#include "catalog/pg_tablespace.h"
 #include "commands/dbcommands.h"
+#include "common/relpath.h"
 #include "pgstat.h"
-#include "storage/lock.h"
+#include "postmaster/bgwriter.h"
+#include "storage/bufmgr.h"
+#include "storage/fd.h"
+#include "storage/lmgr.h"
+#include "storage/md.h"
+#include "storage/procsignal.h"
 #include "utils/syscache.h"
+
+#include <unistd.h>
 
 static bool wanted_at_commit = false;
 
@@ -54,17 +63,106 @@ static List *find_leftovers(void)
 	return found;
 }
 
-static bool lock_out_others(Oid database, bool waits)
+LOCKTAG database_cleanup_lock(Oid database)
 {
 	LOCKTAG tag;
 
 	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, database, SUBOBJECT_CLEANUP);
-	return LockAcquire(&tag, ExclusiveLock, false, !waits) != LOCKACQUIRE_NOT_AVAIL;
+	return tag;
 }
 
-void database_cleanup_exclude(Oid database)
+static bool try_lock_out_others(Oid database)
 {
-	(void) lock_out_others(database, true);
+	LOCKTAG tag = database_cleanup_lock(database);
+
+	return LockAcquire(&tag, AccessExclusiveLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
+/* ---- files without a catalog row ---- */
+
+static List *existing_directories(Oid database)
+{
+	SysScanDesc scan = catalog_scan_all(TableSpaceRelationId);
+	List *paths = NIL;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Oid tablespace = ((Form_pg_tablespace) GETSTRUCT(row))->oid;
+
+		if (tablespace != GLOBALTABLESPACE_OID &&
+			access(GetDatabasePath(database, tablespace), F_OK) == 0)
+			paths = lappend(paths, GetDatabasePath(database, tablespace));
+	}
+	catalog_scan_end(scan);
+	return paths;
+}
+
+void database_cleanup_remove_orphaned_files(Oid database)
+{
+	List *paths = existing_directories(database);
+	ListCell *cell;
+
+	if (paths == NIL || get_database_name(database) != NULL)
+		return;
+	DropDatabaseBuffers(database);
+	ForgetDatabaseSyncRequests(database);
+	/* Crash recovery must not replay the first copy after the files are gone. */
+	RequestCheckpoint(CHECKPOINT_IMMEDIATE | CHECKPOINT_FORCE | CHECKPOINT_WAIT);
+	WaitForProcSignalBarrier(EmitProcSignalBarrier(PROCSIGNAL_BARRIER_SMGRRELEASE));
+	foreach (cell, paths)
+		if (!rmtree(lfirst(cell), true))
+			ereport(ERROR, (errcode(ERRCODE_IO_ERROR),
+							errmsg("could not remove directory \"%s\"", (char *) lfirst(cell))));
+}
+
+static List *add_orphans(List *orphans, Oid tablespace)
+{
+	char *path = GetDatabasePath(DATABASE_FIRST_OID, tablespace);
+	struct dirent *entry;
+	DIR *directory;
+
+	get_parent_directory(path);
+	directory = AllocateDir(path);
+	while ((entry = ReadDirExtended(directory, path, DEBUG1)) != NULL)
+	{
+		Oid database = atooid(entry->d_name);
+
+		if (database - DATABASE_FIRST_OID < DATABASE_OID_COUNT &&
+			!SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(database)))
+			orphans = list_append_unique_oid(orphans, database);
+	}
+	FreeDir(directory);
+	return orphans;
+}
+
+/* The result includes databases that are being created. */
+static List *find_orphans(void)
+{
+	SysScanDesc scan = catalog_scan_all(TableSpaceRelationId);
+	List *orphans = NIL;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+		if (((Form_pg_tablespace) GETSTRUCT(row))->oid != GLOBALTABLESPACE_OID)
+			orphans = add_orphans(orphans, ((Form_pg_tablespace) GETSTRUCT(row))->oid);
+	catalog_scan_end(scan);
+	return orphans;
+}
+
+/*
+ * Every CREATE DATABASE, even a node-local one, holds a conflicting lock while its files have no
+ * visible row. Later ones refuse an OID whose directory exists.
+ */
+static bool is_certainly_orphan(Oid database)
+{
+	bool is_orphan;
+
+	if (!ConditionalLockRelationOid(DatabaseRelationId, ShareLock))
+		return false;
+	is_orphan = list_member_oid(find_orphans(), database);
+	UnlockRelationOid(DatabaseRelationId, ShareLock);
+	return is_orphan;
 }
 
 /* ---- the worker ---- */
@@ -74,8 +172,13 @@ static bool drop_leftover(void *arg)
 	Oid database = *(Oid *) arg;
 
 	background_begin();
-	if (lock_out_others(database, false) && list_member_oid(find_leftovers(), database))
-		dropdb(get_database_name(database), true, true);
+	if (try_lock_out_others(database))
+	{
+		if (list_member_oid(find_leftovers(), database))
+			dropdb(get_database_name(database), true, true);
+		else if (is_certainly_orphan(database))
+			database_cleanup_remove_orphaned_files(database);
+	}
 	background_commit();
 	return true;
 }
@@ -88,7 +191,7 @@ void nodedb_database_cleanup_main(Oid database, MemoryContext context)
 	pgstat_report_activity(STATE_RUNNING, "removing the files of dropped databases");
 	background_begin();
 	MemoryContextSwitchTo(context);
-	leftovers = find_leftovers();
+	leftovers = list_concat(find_leftovers(), find_orphans());
 	background_commit();
 	foreach (cell, leftovers)
 		(void) background_try(drop_leftover, &lfirst_oid(cell), context);
@@ -98,7 +201,8 @@ void nodedb_database_cleanup_main(Oid database, MemoryContext context)
 
 bool database_cleanup_start(void)
 {
-	return find_leftovers() == NIL || worker_start(WORKER_DATABASE_CLEANUP, DATABASE_ID_HOME, NULL);
+	return (find_leftovers() == NIL && find_orphans() == NIL) ||
+		   worker_start(WORKER_DATABASE_CLEANUP, DATABASE_ID_HOME, NULL);
 }
 
 void database_cleanup_at_commit(void)

@@ -8,8 +8,8 @@
 
 #include "parser/parse_node.h"
 
-/* Create a replicated database on all nodes. `stmt` is changed. */
-extern void database_create_replicated(ParseState *pstate, CreatedbStmt *stmt);
+/* Create a replicated database on all nodes. */
+extern void database_create_replicated(ParseState *pstate, const CreatedbStmt *stmt);
 /* The template that the command names, or PostgreSQL's default. */
 extern const char *database_template_name(const CreatedbStmt *stmt);
 /* Raise the errors of PostgreSQL's checks of the options and privileges, and create nothing. */

@@ -118,7 +118,7 @@ static bool handle_create(CreatedbStmt *stmt, const char *source, ProcessUtility
 	if (replicated && OidIsValid(template) && may_create_databases())
 		database_check_unused(template, true);
 	if (replicated)
-		database_create_replicated(pstate, copyObject(stmt));
+		database_create_replicated(pstate, stmt);
 	else
 	{
 		database_check_options(pstate, stmt);
@@ -173,6 +173,13 @@ static void check_drop(Oid database)
 						errhint("Drop its subscriptions first.")));
 }
 
+/* As on one server, a running CREATE DATABASE keeps its template from being dropped. */
+static void await_copies(Oid database)
+{
+	LockSharedObject(DatabaseRelationId, database, 0, RowExclusiveLock);
+	UnlockSharedObject(DatabaseRelationId, database, 0, RowExclusiveLock);
+}
+
 static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 {
 	/* A database that is missing here may have just been created on another node. */
@@ -186,7 +193,10 @@ static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 	refuse_on_one_node(stmt->dbname);
 	/* One of the database's sessions may hold the schema reservation. */
 	if (may_drop(database))
+	{
+		await_copies(database);
 		clear_sessions(database, stmt);
+	}
 	ddl_role_relay_reserve();
 	database = find_marked(stmt->dbname);
 	if (!OidIsValid(database))

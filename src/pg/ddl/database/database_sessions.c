@@ -22,6 +22,7 @@
 #include <signal.h>
 
 #define EXIT_WAIT_MS 5000
+#define BRIEF_WAIT_MS 50
 #define CHECK_POLL_MS 50
 #define EXIT_POLL_MS 5
 
@@ -128,27 +129,41 @@ void database_terminate_sessions(Oid database)
 		(void) backends_signal(lfirst(cell), true, DEBUG1);
 }
 
-/* Returns false if no process is left. */
-static bool signal_processes(Oid database)
+static bool may_commit(const PGPROC *proc)
+{
+	NodedbSlot *slot = pg_backend(proc) < 0 ? NULL : &nodedb_slots[pg_backend(proc)];
+
+	return worker_kind_of(proc->pid) != WORKER_NONE ||
+		   (slot != NULL && slot->pid == proc->pid &&
+			slot_state(pg_atomic_read_u64(&slot->word)) != SLOT_IDLE);
+}
+
+/* Returns false if no process is left to wait for. */
+static bool signal_processes(Oid database, bool only_committers)
 {
 	bool any = false;
 
 	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
 	{
-		int pid = connected_pid(&ProcGlobal->allProcs[i], database);
+		const PGPROC *proc = &ProcGlobal->allProcs[i];
+		int pid = connected_pid(proc, database);
 
 		if (pid != 0)
 			(void) kill(pid, SIGTERM);
-		any |= pid != 0;
+		any |= pid != 0 && (!only_committers || may_commit(proc));
 	}
 	return any;
 }
 
-void database_end_processes(Oid database)
+void database_end_processes(Oid database, bool only_committers)
 {
 	TimestampTz began = GetCurrentTimestamp();
+	long waited_ms = 0;
 
-	while (signal_processes(database) &&
-		   !TimestampDifferenceExceeds(began, GetCurrentTimestamp(), EXIT_WAIT_MS))
+	while (signal_processes(database, only_committers && waited_ms >= BRIEF_WAIT_MS) &&
+		   waited_ms < EXIT_WAIT_MS)
+	{
 		latch_sleep(EXIT_POLL_MS, PG_WAIT_EXTENSION);
+		waited_ms = TimestampDifferenceMilliseconds(began, GetCurrentTimestamp());
+	}
 }

@@ -18,9 +18,10 @@ extern void database_check_unused(Oid database, bool as_template);
 extern void database_terminate_sessions(Oid database);
 /*
  * Terminate every other process of this node that is connected to the database, and wait a few
- * seconds for their end. The caller has locked the database, so that no new ones arrive.
+ * seconds for their end. The caller has locked the database, so that no new ones arrive. With
+ * `only_committers`, a session that is not committing gets only a moment, because it cannot begin to.
  */
-extern void database_end_processes(Oid database);
+extern void database_end_processes(Oid database, bool only_committers);
 /* Whether one of nodedb's workers on this node is connected to the database. */
 extern bool database_has_workers(Oid database);
 

@@ -91,6 +91,9 @@ WORKER(DATABASE_TASK, "nodedb database task", nodedb_database_call_main,
 
 /* ---- Other services ---- */
 
+/* ddl/database/database_build.c: copies a template before CREATE DATABASE commits. */
+WORKER(DATABASE_BUILDER, "nodedb database builder", nodedb_database_builder_main,
+	   .connection = CONNECT_HOME, .exits_quietly = true)
 /* notify/notifier.c: delivers notifications from other nodes to local listeners. */
 WORKER(NOTIFIER, "nodedb notifier", nodedb_notifier_main,
 	   .connection = CONNECT_GIVEN)

@@ -1,0 +1,93 @@
+#!/usr/bin/env python3
+"""With several data groups and a replication factor, the nodes copy a template before CREATE
+DATABASE commits, and get the same rows despite a move, a node copy or a stalled node."""
+import contextlib
+
+from harness import equal, fixture, long_program, main, poll, setup, test
+import replicas
+from scenario import SECONDS, Session, rebuild_from_copy, release, stop_applier, stopped
+
+GROUP = 2
+
+long_program()
+setup(nodes=3, factor=2, init_options="data_groups => 3", conf=["nodedb.schema_wait = 60000"])
+
+
+@fixture
+def template(c):
+    c.execute(1, "CREATE DATABASE pattern")
+    for database in ("pattern", "postgres"):
+        for sql in ("CREATE TABLE t (id int PRIMARY KEY)",
+                    "SELECT nodedb.place_table('t', %d)" % GROUP,
+                    "INSERT INTO t SELECT generate_series(1, 100)"):
+            c.execute(1, sql, database=database)
+
+
+def late_copies(c, node):
+    return c.log(node).count("copying the template of new database")
+
+
+@contextlib.contextmanager
+def copying(c, name):
+    """Within the block, node 1 has not finished its copy. The others can finish theirs."""
+    stop_applier(c, 1, "database-copied")
+    with Session(c, 1) as session:
+        session.start("CREATE DATABASE %s TEMPLATE pattern" % name)
+        stopped(c, 1, "database-copied")
+        stop_applier(c, 1, "")
+        for i in c:
+            poll("the copy on node %d" % i, lambda: c.execute(
+                i, "SELECT 1 FROM pg_database WHERE datname ~ '^nodedb_new_'"), SECONDS)
+        try:
+            yield session
+        finally:
+            release(c, 1, "database-copied")
+        equal(session.end(), "ok")
+
+
+def check_rows(c, name):
+    for i in c:
+        c.execute(i, "UPDATE t SET id = -id", database=name)
+        equal(c.value(i, "SELECT count(*) FROM t", database=name), "100")
+
+
+@test
+def all_groups_commit_during_the_copy(c):
+    before = [late_copies(c, i) for i in c]
+    with copying(c, "plain"):
+        check_rows(c, "postgres")
+        c.execute(2, "CREATE TABLE meanwhile ()")
+    check_rows(c, "plain")
+    equal([late_copies(c, i) for i in c], before)
+
+
+@test
+def replica_moves_after_the_copy(c):
+    leaving, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    before = [late_copies(c, i) for i in c]
+    with Session(c, 2) as mover:
+        with copying(c, "moved"):
+            mover.start("SELECT nodedb.move_replica(%d, nodedb.node_id('node%d'),"
+                        " nodedb.node_id('node%d'))" % (GROUP, leaving, target))
+            poll("the mover to wait for the template", lambda: c.execute(
+                target, "SELECT 1 FROM pg_locks WHERE locktype = 'object' AND NOT granted"),
+                SECONDS, 0.02)
+            check_rows(c, "postgres")
+        equal(mover.end(), "ok")
+    replicas.wait_settled(c)
+    equal(target in replicas.holders(c, GROUP), True)
+    check_rows(c, "moved")
+    equal([late_copies(c, i) for i in c], before)
+
+
+@test
+def node_copy_is_taken_while_hidden_copies_exist(c):
+    for group in (2, 3):  # A node restarts on a copy only if its groups keep their majorities.
+        replicas.place(c, group, [1, 2])
+    with copying(c, "rebuilt"):
+        rebuild_from_copy(c, 3)
+    replicas.wait_settled(c)
+    check_rows(c, "rebuilt")
+
+
+main()
