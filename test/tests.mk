@@ -6,7 +6,7 @@
 TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-assert test-long \
 	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
-	bench-contention bench-adoption bench-hot bench-large bench-rebalance bench-scale bench-several bench-core format lint
+	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-scale bench-several bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -49,6 +49,7 @@ help-tests: help-build
 	@echo "make bench-locks       advisory lock throughput"
 	@echo "make bench-contention  serialization failures and row lock waits under contention"
 	@echo "make bench-large       pauses and memory use caused by large transactions"
+	@echo "make bench-migrations  pauses caused by schema changes and maintenance, and their concurrency"
 	@echo "make bench-hot         one contended row: nodedb.submit() compared with client retries"
 	@echo "make bench-rebalance   the latency of writers while a new node fills"
 	@echo "make bench-several     multi-group transactions, compared with one group and two-phase commit"
@@ -302,6 +303,9 @@ bench-contention:
 
 bench-large:
 	@test/bench/large.py $(BENCH_ARGS)
+
+bench-migrations:
+	@test/bench/migrations.py $(BENCH_ARGS)
 
 bench-hot:
 	@test/bench/hotrow.py $(BENCH_ARGS)
