@@ -281,6 +281,8 @@ static NdStatus judge(NodeGroup *g, const RaftEntry *e, NodeDelivery *d)
 		/* the certifier lets go of the MARKER and of its chunks: none stands below where it held the log till now */
 		if (status == ND_OK && d->header.kind == ENTRY_OUTCOME && d->verdict.kind == VERDICT_COMMIT && !MUTANT(NODE_MARKER_CUT))
 			node__need_log(g, e->index, floor);
+		if (status == ND_OK && d->has_header && d->verdict.kind == VERDICT_ABORT_RESERVED)
+			node__note_refusal(g, &d->verdict);
 		if (status == ND_OK)
 			node__route_judged(g, d);
 		if (status == ND_OK && d->has_header)

@@ -145,6 +145,7 @@ typedef struct NodeConfig
 	bool		spares;			/* followers that commits do not need get their entries in batches: the host calls node_feed_spares() */
 	bool		fixed_leaders;	/* leadership stays where it is: no balance between nodes (balance.c) */
 	uint32_t	orphan_ticks;	/* a member out of reach for so long loses what its transactions reserved and their chunks; 0: never (orphan.c) */
+	uint32_t	contested_ticks;	/* the same for what another transaction waits for or is refused; 0: as orphan_ticks */
 	uint64_t	scrub_bytes_per_s;	/* how fast the log is read again to find damage (store.h, store_scrub()); 0: never */
 	uint32_t	snapshot_chunk_bytes;	/* of a snapshot in one frame; 0: 256 kB, at most WIRE_SNAPSHOT_CHUNK_MAX */
 	uint32_t	snapshot_window_bytes;	/* of a snapshot under way to one peer; 0: 2 MB */

@@ -302,6 +302,7 @@ struct NodeGroup
 	uint64_t	ack_tick;		/* when its acknowledgement goes alone; 0: none is due */
 	uint64_t	said_tick;		/* votes and acknowledgements that are not seen are said again behind so many ticks; to this leader */
 	uint64_t	said_wait;
+	TxnId		contested;		/* the last id of a disconnected node that an entry was refused for (orphan.c) */
 	NdNodeId	said_to;
 	uint64_t	said_term;
 
@@ -646,6 +647,7 @@ void		node__take_recall(Node *n, NdNodeId from, const WireGossip *gossip);
 /* orphan.c */
 NdStatus	node__announce(NodeGroup *g);
 void		node__cancel_orphans(NodeGroup *g);
+void		node__note_refusal(NodeGroup *g, const Verdict *verdict);
 
 /* several.c */
 NdStatus	node__several_create(Node *n);

@@ -345,7 +345,7 @@ void node_tick(Node *n)
 			node__reconcile(g);
 	}
 	/* Of groups that sleep as well: a reason that lasts for orphan_ticks need not be looked for at every tick. */
-	for (uint32_t i = 0; n->config.orphan_ticks > 0 && n->tick % n->config.election_ticks == 0 && i < n->n_groups; i++)
+	for (uint32_t i = 0; n->config.orphan_ticks > 0 && n->tick % (n->config.contested_ticks > 0 ? n->config.contested_ticks / 4 + 1 : n->config.election_ticks) == 0 && i < n->n_groups; i++)
 		if (n->groups[i]->leads)
 			node__cancel_orphans(n->groups[i]);
 	if (n->locks != NULL)

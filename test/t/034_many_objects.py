@@ -132,18 +132,4 @@ def full_lock_table_does_not_stop_the_applier(c):
     equal(c.value(3, "SELECT count(*) FROM t"), "1")
 
 
-@test
-def schema_changes_wait_for_no_idle_client(c):
-    make(c, "CREATE ROLE idler")
-    for node in (1, 2):         # one that stands in line on the same node, and one in the log
-        with Session(c, 1) as session:
-            session.execute("SET ROLE idler; BEGIN; ALTER ROLE idler SET work_mem = '1MB'")
-            with c.connect(node) as other:
-                other.execute("SET lock_timeout = '60s'; SET nodedb.commit_timeout = '60s'")
-                other.execute("CREATE TABLE not_kept_%d (id int)" % node)
-            error = fails("40001", session.execute, "COMMIT")
-            equal(error.detail,
-                  "It was idle too long while others waited to change the schema.")
-
-
 main()

@@ -13,8 +13,8 @@
  *   5. keys        in ascending order: reserved by another id, else changed above the base
  *   6. reads       in ascending order: changed above the read base
  *
- * A RESERVE likewise by 0 to 3, then by others' keys only: those that are reserved, and those that stand before it in the line (queue.c). Where a TXN would abort, it waits, if its
- * id owns nothing yet and it may wait (entry.h). Who becomes an owner at an entry does so behind it: what the entry itself changed was not against the reservation.
+ * A RESERVE likewise by 0 to 3, then by others' keys only: those that are reserved, and those that stand before it in the line (queue.c). Where a TXN would abort, it waits, if
+ * it may wait (entry.h). Who becomes an owner at an entry does so behind it: what the entry itself changed was not against the reservation.
  *
  * A MARKER that is the next one of its group is judged likewise, its reads also against reservations; what is a commit of a TXN is PREPARED. An OUTCOME that is the
  * next one ends its MARKER: with its keys changed at the OUTCOME, or without effect.
@@ -231,6 +231,16 @@ static bool judge_keys(const Certifier *c, const EntryHeader *h, Verdict *v)
 	return true;
 }
 
+/* Of a RESERVE that may wait: whether it does so even if its id owns keys. */
+static bool waits_as_owner(const EntryHeader *h)
+{
+	NdReader	r;
+
+	nd_reader_init(&r, h->body, h->body_len);
+	(void) nd_read_varint(&r);
+	return nd_read_u8(&r) == 1 && !r.failed;
+}
+
 static NdStatus judge_work(const Certifier *c, uint64_t index, const EntryHeader *h, bool fenced, const WindowEntry *earlier, Judgement *j)
 {
 	Verdict    *v = &j->verdict;
@@ -259,7 +269,7 @@ static NdStatus judge_work(const Certifier *c, uint64_t index, const EntryHeader
 		return ND_INVALID;
 	j->leaves = (judged && !MUTANT(CERTIFIER_QUEUE_STAYS)) || h->kind != ENTRY_RESERVE;
 	if (h->kind == ENTRY_RESERVE && entry_reserve_waits(h, &j->age) && v->kind == VERDICT_ABORT_RESERVED &&
-		certifier__reservations_find(&c->reservations, h->txn) == NULL && certifier__queue_has_room(&c->reservations, h->n_keys))
+		(certifier__reservations_find(&c->reservations, h->txn) == NULL || waits_as_owner(h)) && certifier__queue_has_room(&c->reservations, h->n_keys))
 		v->kind = VERDICT_QUEUED;
 
 	j->recorded = (uint8_t) v->kind;
@@ -469,7 +479,7 @@ static NdStatus take_memory(Certifier *c, const EntryHeader *h, const Judgement 
 	if (status == ND_OK && j->verdict.kind == VERDICT_QUEUED)
 		status = certifier__granted_reserve(c);
 	if (status == ND_OK && j->verdict.kind == VERDICT_QUEUED)
-		status = certifier__queue_reserve(&c->reservations, h->n_keys);
+		status = certifier__queue_reserve(&c->reservations, h->txn, h->n_keys);
 	if (status == ND_OK && j->verdict.kind == VERDICT_PREPARED)
 	{
 		status = certifier__marker_reserve(c, h->n_keys);

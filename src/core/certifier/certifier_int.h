@@ -141,7 +141,7 @@ typedef struct Owner
 typedef struct Waiter
 {
 	TxnId		txn;
-	uint64_t	index;			/* of its RESERVE */
+	uint64_t	index;			/* its place: that of its id as an owner, or else of its RESERVE */
 	uint64_t	age;			/* for the owner that it will be */
 	EntryKey   *keys;			/* ascending by (hash, mode), no repeats */
 	uint32_t	n_keys;
@@ -205,7 +205,7 @@ const Waiter *certifier__queue_conflict(const Reservations *r, EntryKey key, Txn
 bool		certifier__queue_waits_for(const Reservations *r, uint64_t index, const EntryKey *keys, uint64_t n_keys, TxnId by);
 bool		certifier__queue_has_room(const Reservations *r, uint32_t n_keys);
 /* Room for one more: next_keys is made, for its keys. */
-NdStatus	certifier__queue_reserve(Reservations *r, uint32_t n_keys);
+NdStatus	certifier__queue_reserve(Reservations *r, TxnId txn, uint32_t n_keys);
 /* Its keys, ascending, are in next_keys. */
 void		certifier__queue_push(Reservations *r, TxnId txn, uint64_t index, uint64_t age, uint32_t n_keys);
 void		certifier__queue_leave(Reservations *r, TxnId txn);

@@ -509,14 +509,15 @@ static NdStatus read_waiter(NdReader *r, Certifier *c)
 	TxnId		txn = read_id(r);
 	uint64_t	step = nd_read_varint(r);
 	uint64_t	age = nd_read_varint(r);
+	const Owner *owner = certifier__reservations_find(all, txn);
 	uint64_t	n_keys;
 	EntryKey   *keys;
 
 	if (!read_count(r, ENTRY_KEY_BYTES, &n_keys) || n_keys == 0 || n_keys > CERTIFIER_WAITING_KEYS_MAX || !certifier__queue_has_room(all, (uint32_t) n_keys) ||
 		step == 0 || step > c->last_index - before || age > ENTRY_AGE_MAX || !id_valid(c, txn, true) ||
-		certifier__reservations_find(all, txn) != NULL || certifier__queue_find(all, txn) != NULL)
+		(owner != NULL && (owner->open || owner->index != before + step)) || certifier__queue_find(all, txn) != NULL)
 		return ND_DAMAGED;
-	if (certifier__granted_reserve(c) != ND_OK || certifier__queue_reserve(all, (uint32_t) n_keys) != ND_OK)
+	if (certifier__granted_reserve(c) != ND_OK || certifier__queue_reserve(all, txn, (uint32_t) n_keys) != ND_OK)
 		return ND_NOMEM;
 	keys = all->next_keys;
 	for (uint64_t k = 0; k < n_keys; k++)

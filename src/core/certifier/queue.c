@@ -7,7 +7,7 @@
  * It waits for: the owners of keys that conflict with its own, and whoever stands before it in the line and conflicts.
  *
  * Invariants:
- * 1. Who waits owns nothing, and gets all its keys at once. An id that owns something does not wait: what it asks for more it gets or is refused.
+ * 1. Who waits gets all its keys at once. An id that owns something does not wait: what it asks for more it gets or is refused. The exception is 7.
  * 2. No overtaking: a RESERVE or MARKER that conflicts with somebody in the line waits too, or is refused. With one exception: an id whose own place (Owner.index) is before
  *    the waiter's gets more keys all the same. Else a waiter that waits for that id could hold it up, until one of them gave up.
  * 3. So everybody waits for ids with earlier places only, and owners wait for nobody: no deadlock, whatever is asked. And as the ids with earlier places only become fewer, and
@@ -18,6 +18,8 @@
  * 5. A waiter ends by its id's TXN, CANCEL or MARKER, its incarnation's fence, or a later RESERVE of the id, which begins anew (one without keys just leaves).
  * 6. `blockers` counts ids, each once, whatever it has in common with the waiter; it changes when such an id ends, or one with an earlier place gets more keys. That an id turns from waiter to
  *    owner changes nothing.
+ * 7. An owner waits if its RESERVE says so (entry.h). It stands in the line at its own place, and others count it once as an owner and once as a waiter. Two such
+ *    owners can deadlock, so 3 does not hold for them: their host must find the cycle and end one.
  */
 #include "../base/mutant.h"
 #include "certifier_int.h"
@@ -57,7 +59,7 @@ static bool waiters_conflict(const Waiter *a, const Waiter *b)
 
 static bool waits_for_owner(const Reservations *r, const Waiter *w, TxnId owner)
 {
-	for (uint32_t i = 0; i < w->n_keys; i++)
+	for (uint32_t i = 0; i < w->n_keys && txnid_compare(w->txn, owner) != 0; i++)
 		if (certifier__reservations_owns(r, owner, w->keys[i]))
 			return true;
 	return false;
@@ -100,10 +102,12 @@ bool certifier__queue_has_room(const Reservations *r, uint32_t n_keys)
 	return r->n_waiting < CERTIFIER_WAITERS_MAX && n_keys <= CERTIFIER_WAITING_KEYS_MAX - r->waiting_keys;
 }
 
-NdStatus certifier__queue_reserve(Reservations *r, uint32_t n_keys)
+NdStatus certifier__queue_reserve(Reservations *r, TxnId txn, uint32_t n_keys)
 {
 	NdStatus	status = certifier__reservations_expect(r, n_keys);
 
+	if (status == ND_OK && certifier__reservations_find(r, txn) != NULL)
+		status = certifier__reservations_reserve(r, txn, n_keys);
 	if (status == ND_OK)
 		status = certifier__vector_reserve((void **) &r->waiting, &r->waiting_cap, r->n_waiting, sizeof(Waiter));
 	if (status != ND_OK)
@@ -114,13 +118,22 @@ NdStatus certifier__queue_reserve(Reservations *r, uint32_t n_keys)
 
 void certifier__queue_push(Reservations *r, TxnId txn, uint64_t index, uint64_t age, uint32_t n_keys)
 {
-	Waiter	   *w = &r->waiting[r->n_waiting];
+	const Owner *owner = certifier__reservations_find(r, txn);
+	uint64_t	place = owner != NULL ? owner->index : index;
+	uint64_t	at = r->n_waiting;
+	Waiter	   *w;
 
-	*w = (Waiter) {.txn = txn, .index = index, .age = age, .keys = r->next_keys, .n_keys = n_keys};
+	while (at > 0 && r->waiting[at - 1].index > place)
+		at--;
+	w = &r->waiting[at];
+	memmove(w + 1, w, (r->n_waiting - at) * sizeof(Waiter));
+	*w = (Waiter) {.txn = txn, .index = place, .age = age, .keys = r->next_keys, .n_keys = n_keys};
 	r->next_keys = NULL;
 	w->blockers = certifier__reservations_count(r, txn, w->keys, n_keys, index);
-	for (uint64_t i = 0; i < r->n_waiting && !MUTANT(CERTIFIER_QUEUE_OVERTAKES); i++)
+	for (uint64_t i = 0; i < at && !MUTANT(CERTIFIER_QUEUE_OVERTAKES); i++)
 		w->blockers += waiters_conflict(&r->waiting[i], w);
+	for (uint64_t i = at + 1; i <= r->n_waiting; i++)
+		r->waiting[i].blockers += waiters_conflict(w, &r->waiting[i]);
 	r->n_waiting++;
 	r->waiting_keys += n_keys;
 }
@@ -177,6 +190,20 @@ void certifier__queue_after_gain(Reservations *r, TxnId txn)
 			r->waiting[i].blockers++;
 }
 
+/* Those that have waited for both the owner and its request now wait for the id once. */
+static void add_to_owner(Reservations *r, uint64_t at, uint64_t index)
+{
+	const Waiter *w = &r->waiting[at];
+
+	for (uint64_t i = at + 1; i < r->n_waiting; i++)
+		if (waiters_conflict(w, &r->waiting[i]) && waits_for_owner(r, &r->waiting[i], w->txn))
+			r->waiting[i].blockers--;
+	for (uint32_t i = 0; i < w->n_keys; i++)
+		certifier__reservations_add(r, w->txn, index, w->keys[i]);
+	certifier__reservations_age(r, w->txn, index, w->age);
+	nd_free(w->keys);
+}
+
 void certifier__queue_grant(Reservations *r, uint64_t index)
 {
 	uint64_t	kept = 0;
@@ -188,7 +215,10 @@ void certifier__queue_grant(Reservations *r, uint64_t index)
 		if (w.blockers == 0 || MUTANT(CERTIFIER_QUEUE_EARLY))
 		{
 			r->waiting_keys -= w.n_keys;
-			certifier__reservations_take(r, &w, index);
+			if (certifier__reservations_find(r, w.txn) != NULL)
+				add_to_owner(r, i, index);
+			else
+				certifier__reservations_take(r, &w, index);
 			r->granted[r->n_granted++] = w.txn;
 		}
 		else

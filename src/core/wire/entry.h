@@ -25,7 +25,7 @@
  *   CHUNK    a piece of a large transaction's body; no verdict, applied only through its TXN. The counter is the TXN's.
  *            base: what was applied when the chunk was built (not 0: an old base marks a late copy, for which the log is not kept).
  *   RESERVE  keys owned by the transaction id until its TXN, its CANCEL or its incarnation's fence; refused while others own one of them, or, when it has a body, in a queue till then.
- *            body: none, or varint age: when it owns the keys, it does for so many entries at most; 0: for any number. Without one (as older versions write) it never waits.
+ *            body: none, or varint age: when it owns the keys, it does for so many entries at most; 0: for any number. Without one (as older versions write) it never waits. An id that owns keys waits only if a u8 1 follows (0.7).
  *            What was changed since its base is no conflict, for its owner does nothing before it is applied.
  *            flags: its number within the transaction; every new attempt takes a higher one, for a lower or equal one is a late copy. A later one ends the waiting of
  *            an earlier one; without keys it does nothing else.

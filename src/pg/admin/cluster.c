@@ -12,6 +12,7 @@
 #include "ddl/ddl.h"
 #include "ddl/dump_mark.h"
 #include "ddl/preexisting.h"
+#include "ddl/reserve.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/replica/restored_part.h"
@@ -414,7 +415,7 @@ Datum nodedb_add_data_groups(PG_FUNCTION_ARGS)
 						errdetail("The cluster was created by a version without a sequencer group, "
 								  "which orders transactions that span several data groups."),
 						errhint("Move the data to a new cluster.")));
-	ddl_reserve_schema();
+	ddl_reserve_cluster();
 	/* What the call before this one has added, on whatever node, counts. */
 	read_know_groups();
 	have = placement_groups();

@@ -14,7 +14,7 @@
 #include "admin/replica_moves.h"
 #include "capture/writeset.h"
 #include "ddl/ddl.h"
-#include "ddl/ddl_internal.h"
+#include "ddl/reserve.h"
 #include "state/member/health.h"
 #include "locks/tables.h"
 #include "state/replica/move_state.h"
@@ -116,7 +116,7 @@ static bool lock_and_reserve(void *arg)
 		(void) table_locks_acquire(attempt->locking, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 		LockRelationOid(attempt->locking, AccessExclusiveLock);
 	}
-	ddl_reserve_schema();
+	ddl_reserve_cluster();
 	read_know_groups();
 	if (are_replicas_moving() || !split_plan_is_current(&attempt->plan, attempt->group))
 		return false;

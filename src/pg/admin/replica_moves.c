@@ -13,6 +13,7 @@
 #include "admin/views.h"
 #include "state/member/databases.h"
 #include "ddl/ddl.h"
+#include "ddl/reserve.h"
 #include "state/member/health.h"
 #include "placement.h"
 #include "state/replica/replica_status.h"
@@ -242,7 +243,7 @@ void replica_moves_set_factor(int factor)
  */
 static void set_first_factor(void *factor)
 {
-	ddl_reserve_schema();
+	ddl_reserve_cluster();
 	request_goal(NODE_CHANGE_FACTOR, (uint32) * (int *) factor, 0, 0);
 }
 

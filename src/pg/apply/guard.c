@@ -21,7 +21,6 @@
 #include "bulk_yield.h"
 #include "kick.h"
 #include "lending.h"
-#include "idle_ddl.h"
 #include "maintenance.h"
 #include "walwriter.h"
 
@@ -429,7 +428,6 @@ nodedb_guard_main(Oid database, MemoryContext context)
 				free_applier(nodedb_bulks[i].pid, true);
 		follow_durability();
 		walwriter_mind();
-		idle_ddl_watch();
 		bulk_yield_watch();
 		idle_ms = wait_graph_serve(IDLE_MS);
 		sleep = attentive == 0;

@@ -10,6 +10,7 @@
 
 #include "state/member/databases.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/schema_keys.h"
 #include "ddl/truncate.h"
 #include "state/commit/ledger.h"
 #include "lost_changes.h"
@@ -42,7 +43,7 @@ bool voided_parts_is_schema_change(const NodedbPart *part, const EntryHeader *he
 	global_key = ddl_global_key();
 	for (uint32 i = 0; i < header->n_keys; i++)
 		if (entry_key(header, i).hash == global_key &&
-			entry_key(header, i).mode == DDL_GLOBAL_KEY_MODE)
+			schema_keys_is_global_mode(entry_key(header, i).mode))
 			return true;
 	return false;
 }

@@ -8,6 +8,8 @@
 
 #include "state/commit/lock_sessions.h"
 #include "placement.h"
+#include "state/member/cluster_version.h"
+#include "state/member/databases.h"
 #include "shmem.h"
 #include "readset.h"
 #include "value_names.h"
@@ -349,4 +351,13 @@ void parts_route(const TxnPart *parts, uint32 n, PartSink sink, void *ctx)
 	r.path_sent = palloc0(n * sizeof(uint64));
 	initStringInfo(&r.path);
 	route_records(&r);
+}
+
+/* Release 0.6 uses the home database's key in all databases. */
+void
+parts_add_placement_key(uint8 mode)
+{
+	writeset_key(placement_key() + databases_current_id(), mode);
+	if (!cluster_runs_0_7() && !databases_current_is_home())
+		writeset_key(placement_key(), mode);
 }

@@ -39,6 +39,8 @@ extern uint32 parts_groups(void);
 extern void parts_include_default(bool include);
 /* Give the running transaction a part in these groups, so that it follows all that it has read there. */
 extern void parts_include_groups(const Bitmapset *groups);
+/* Add the key that every placement of a table in this database takes exclusively. */
+extern void parts_add_placement_key(uint8 mode);
 /* Ascending by group, one or more; palloc'd. Looks nothing up: a transaction that failed may ask, too. */
 extern TxnPart *parts_make(uint32 *n);
 

@@ -8,7 +8,8 @@
  * 2. A check reads the catalogs themselves, because a commit advances the watermark before it
  *    invalidates the caches of other processes.
  * 3. A transaction has at most KEYS_MAX such keys and two more. Beyond that number, a writer
- *    conflicts with every change of a name, and a schema change with every writer of one.
+ *    conflicts with every change of a name, and a schema change with every writer of one, in its
+ *    database. Roles belong to no database, so their keys do not count.
  */
 #include "value_names.h"
 
@@ -23,6 +24,7 @@
 #include "access/table.h"
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_enum.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
@@ -107,6 +109,11 @@ void (*value_names_require_replicated)(Oid catalog, Oid object) = NULL;
 static uint64 name_key(Oid catalog, const char *name)
 {
 	return nd_checksum(name, strlen(name), catalog);
+}
+
+static uint64 database_key(const char *name)
+{
+	return name_key(InvalidOid, name) + databases_current_id();
 }
 
 static uint64 qualify_key(uint64 key, uint64 parent_key)
@@ -336,15 +343,19 @@ static uint64 take_shared_key(Use *use)
 		key = qualify_key(key, take_shared_key(use_object(catalog, parent.object, row)));
 		ReleaseSysCache(row);
 	}
+	if (use->subject.catalog == AuthIdRelationId)
+	{
+		writeset_name_key(key);
+		return use->key = key;
+	}
 	if (writer.key_count == 0)
-		writeset_name_key(name_key(InvalidOid, KEY_OF_EVERY_WRITER));
+		writeset_name_key(database_key(KEY_OF_EVERY_WRITER));
 	if (writer.key_count <= KEYS_MAX)
-		writeset_name_key(
-			writer.key_count++ < KEYS_MAX ? key : name_key(InvalidOid, KEY_OF_EVERY_CHANGE));
+		writeset_name_key(writer.key_count++ < KEYS_MAX ? key : database_key(KEY_OF_EVERY_CHANGE));
 	return use->key = key;
 }
 
-/* The reservation of the command that has settled a use excludes other schema changes. */
+/* The reservation of the command that has settled a use keeps the name from changing. */
 void value_names_take_keys(void)
 {
 	if (!value_names_are_used())
@@ -369,6 +380,20 @@ void value_names_check(void)
 		if (now.fingerprint != use->definition.fingerprint)
 			raise_changed(use);
 	}
+}
+
+List *value_names_unsettled_roles(void)
+{
+	List *names = NIL;
+
+	for (int i = writer.settled_count; value_names_are_used() && i < list_length(writer.uses); i++)
+	{
+		Use *use = list_nth(writer.uses, i);
+
+		if (use->subject.catalog == AuthIdRelationId)
+			names = lappend(names, NameStr(use->name));
+	}
+	return names;
 }
 
 void value_names_before_command(void)
@@ -427,24 +452,29 @@ void value_names_check_resolved(void)
 							   catalog->noun),
 					 errhint("Retry the transaction.")));
 	}
-	/* From a command on, the transaction's reservation excludes other schema changes. */
+	/* From a command on, the transaction's reservation keeps these names from changing. */
 	reader.objects = NULL;
 }
 
 /* ---- the schema change ---- */
 
-static void take_exclusive_key(uint64 key)
+static void take_exclusive_key(Oid catalog, uint64 key)
 {
+	if (catalog == AuthIdRelationId)
+	{
+		writeset_key(key, KEY_REL_ACCESS_EXCLUSIVE);
+		return;
+	}
 	if (changer.epoch != writeset_epoch())
 	{
 		changer.epoch = writeset_epoch();
 		changer.key_count = 0;
-		writeset_key(name_key(InvalidOid, KEY_OF_EVERY_CHANGE), KEY_REL_ACCESS_EXCLUSIVE);
+		writeset_key(database_key(KEY_OF_EVERY_CHANGE), KEY_REL_ACCESS_EXCLUSIVE);
 	}
 	if (changer.key_count > KEYS_MAX)
 		return;
 	if (changer.key_count++ == KEYS_MAX)
-		key = name_key(InvalidOid, KEY_OF_EVERY_WRITER);
+		key = database_key(KEY_OF_EVERY_WRITER);
 	writeset_key(key, KEY_REL_ACCESS_EXCLUSIVE);
 }
 
@@ -463,15 +493,15 @@ void value_names_change_object(const NameCatalog *catalog, Oid object, bool is_d
 	Definition old = read_object(catalog, object, NULL);
 
 	if (is_dropped || old.fingerprint != read_object(catalog, object, SnapshotSelf).fingerprint)
-		take_exclusive_key(read_key(old));
+		take_exclusive_key(catalog->relation, read_key(old));
 }
 
 void value_names_end_name(Oid catalog, const char *name)
 {
-	take_exclusive_key(name_key(catalog, name));
+	take_exclusive_key(catalog, name_key(catalog, name));
 }
 
 void value_names_change_row_type(Oid relation)
 {
-	take_exclusive_key(read_key(define_row_type(relation)));
+	take_exclusive_key(AttributeRelationId, read_key(define_row_type(relation)));
 }

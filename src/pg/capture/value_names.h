@@ -12,7 +12,7 @@
  *
  * The transaction's own schema changes follow its earlier rows in the body, so other nodes decode
  * those rows first. Their names are checked for the last time before the command runs, when its
- * reservation already excludes all other schema changes.
+ * reservation already excludes the other schema changes of the database, and those of the roles.
  */
 #ifndef NODEDB_VALUE_NAMES_H
 #define NODEDB_VALUE_NAMES_H
@@ -40,6 +40,8 @@ extern void value_names_take_keys(void);
 extern void value_names_check(void);
 /* The same before a command is added to the write set. What passes is not checked again. */
 extern void value_names_before_command(void);
+/* The names of the roles that this call would check, as C strings. */
+extern List *value_names_unsettled_roles(void);
 
 /* ---- the bulk applier ---- */
 

@@ -12,6 +12,7 @@
  *    command that changed its columns or name. A number never stands for two names, nor for two groups.
  */
 #include "writeset_internal.h"
+#include "parts.h"
 
 #include "state/member/cluster_version.h"
 #include "compressed.h"
@@ -1186,7 +1187,7 @@ void writeset_table_lock(Relation rel, LOCKMODE mode)
 
 	entry_refresh(entry);
 	append_key(entry->hash, KEY_REL_ACCESS_SHARE - AccessShareLock + mode, entry, false, true);
-	writeset_key(placement_key(), KEY_REL_ACCESS_SHARE);
+	parts_add_placement_key(KEY_REL_ACCESS_SHARE);
 	relno = announce(entry, entry->info);
 	record_begin('T');
 	put_varint(relno);

@@ -36,7 +36,7 @@ extern bool ddl_is_running(void);
 
 /* The applier changed a row of this table: of nodedb.index_builds or nodedb.shard_builds, a builder is started after the commit. Cheap for other tables. */
 extern void ddl_build_row_applied(Relation rel);
-/* Keep the schema changes of the whole cluster away until this transaction ends; those before are applied here. As for a schema change, with its errors. */
+/* Take this database's schema lock, which keeps its other schema changes away until this transaction ends; those before are applied here. As for a schema change, with its errors. */
 extern void ddl_reserve_schema(void);
 
 /* For the lease worker: start this node's builder, in a transaction; false: look again soon. */

@@ -53,12 +53,11 @@ typedef struct DdlCommand
 	List	   *constants;		/* those among them that the origin uses too */
 } DdlCommand;
 
-/* Where an entry of the global key stands: one schema change at a time, cluster-wide. */
-#define DDL_GLOBAL_KEY_MODE KEY_REL_EXCLUSIVE
+/* The key that every schema change has. schema_keys.h defines its modes. */
 extern uint64 ddl_global_key(void);
 
 /* ---- queue.c: before a reservation ---- */
-/* Wait for this node's earlier writers of these tables, and for its other schema changes; until the transaction's end those wait for us. */
+/* Wait for this node's earlier writers of these tables, and for its other schema changes in this database; until the transaction's end those wait for us. */
 extern void ddl_queue(DdlCommand *c, List *relids);
 /* The same without waiting for other schema changes. Returns false if one is open. */
 extern bool ddl_try_queue(DdlCommand *c, List *relids);

@@ -13,6 +13,7 @@
 
 #include "ddl_internal.h"
 #include "preexisting.h"
+#include "reserve.h"
 #include "truncate.h"
 
 #include "capture/writeset_internal.h"
@@ -531,15 +532,9 @@ DefinitionsDigest definitions_compare(const char *data, Size len)
 	return found;
 }
 
-/* A rollback to a savepoint removes the key together with the commands. */
 static bool changes_schema(void)
 {
-	KeySource source;
-
-	if (truncate_wants_preparation())
-		return true;
-	return writeset_has_utility() && writeset_key_source(ddl_global_key(), &source) &&
-		   source.mode == DDL_GLOBAL_KEY_MODE;
+	return truncate_wants_preparation() || ddl_changes_schema();
 }
 
 void definitions_init(void)

@@ -4,7 +4,7 @@
  * A replicated command goes through five steps:
  *   classify   whom it concerns, which tables it locks
  *   lock       those tables on all nodes (table_locks.c), and queue behind the other schema changes of this node (queue.c)
- *   reserve    one global key, so that schema changes are one after another in the whole cluster, and the keys of those tables, each in its group: from then on no
+ *   reserve    the schema lock of the database and the keys of the roles that it uses (schema_keys.c), and the keys of those tables, each in its group: from then on no
  *              other node's transaction on them commits, so the command cannot lose (reserve.c)
  *   record     the command's text and all that it depends on enter the write set, before the rows that it may produce
  *   run        here, as PostgreSQL does; the names that came out are recorded as well
@@ -53,6 +53,7 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
+#include "capture/parts.h"
 #include "capture/writeset.h"
 
 #include "access/parallel.h"
@@ -241,9 +242,9 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	script_describe(c);
 	ddl_roles_check(c->stmt);
 	ddl_settings_check(c->stmt);
-	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	ddl_add_schema_keys(c->stmt);
 	if (ddl_places(c->stmt))
-		writeset_key(placement_key(), KEY_REL_ACCESS_EXCLUSIVE);
+		parts_add_placement_key(KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
 		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_lock_mode(c, list_nth_oid(c->relations, i)));
 	if (c->rewritten != NIL || c->constants != NIL)
@@ -577,7 +578,11 @@ ddl_utility(UtilityCall *call)
 		results_run_create_table(call->pstmt->utilityStmt, run_callback, call);
 	}
 	else if (creating_extension && call->context != PROCESS_UTILITY_SUBCOMMAND)
+	{
+		if (!apply_active && ddl_is_running())
+			ddl_reserve_statement(pstmt->utilityStmt);
 		script_run_statement(run_callback, call);
+	}
 	else
 		run(call);
 }

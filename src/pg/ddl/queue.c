@@ -2,19 +2,21 @@
  * queue.c: schema changes of one node stand in line, behind the writers that were there before them.
  *
  * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (weak modes, or older members) its reservation would refuse the writers
- * that are under way, so it waits for those of this node. One schema change waits for another that is open.
+ * that are under way, so it waits for those of this node. One schema change waits for another that is open in its database.
  *
  * Invariants:
- * 1. It queues for no lock on a table: an applier never stands behind a schema change that has not reserved anything.
+ * 1. It keeps no lock on a table: an applier never stands behind a schema change that has not reserved anything.
  * 2. Every wait is for a heavyweight lock: lock_timeout, the deadlock detector and the guard's kick-out end it, pg_locks shows it.
  * 3. The lock of the line is held from before the reservation to the end of the (sub)transaction that asked: so is the reservation (session_reserve()).
  */
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "queue.h"
+#include "reserve.h"
 
 #include "locks/tables.h"
 #include "shmem.h"
+#include "state/member/cluster_version.h"
 
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
@@ -28,25 +30,6 @@
 
 /* Beside those of pg_advisory_lock(), whose last field is 1 or 2. */
 #define LINE_FIELD4 3
-#define ORDINARY_FIELD4 4
-
-LOCKTAG
-ddl_queue_tag(Oid database)
-{
-	LOCKTAG		tag;
-
-	SET_LOCKTAG_ADVISORY(tag, database, 0, 0, LINE_FIELD4);
-	return tag;
-}
-
-LOCKTAG
-ddl_queue_tag_of_ordinary(Oid database)
-{
-	LOCKTAG		tag;
-
-	SET_LOCKTAG_ADVISORY(tag, database, 0, 0, ORDINARY_FIELD4);
-	return tag;
-}
 
 /* Commands that PostgreSQL runs beside writers, and that lock nothing but the table itself and its children. */
 static bool
@@ -126,8 +109,8 @@ ddl_wait_for_holders(Oid relid, LOCKMODE mode)
 	}
 }
 
-static void
-wait_for_earlier(Node *stmt, List *relids)
+void
+ddl_wait_for_earlier(Node *stmt, List *relids)
 {
 	ListCell   *lc;
 
@@ -141,17 +124,17 @@ wait_for_earlier(Node *stmt, List *relids)
 		}
 }
 
-/* All databases use the home database's queue, because they share the global key. */
+/* Until all members run 0.7, all databases share one schema lock, and use the home database's line. */
 static bool
 enter_line(DdlCommand *c, List *relids, bool waits)
 {
-	LOCKTAG		line = ddl_queue_tag(nodedb_shared->home_database);
-	LOCKTAG		ordinary = ddl_queue_tag_of_ordinary(nodedb_shared->home_database);
+	LOCKTAG		line;
 	ResourceOwner owner = CurrentResourceOwner;
 	LockAcquireResult result;
 
-	wait_for_earlier(c->stmt, relids);
-	if (pg_holds_lock(&line, ExclusiveLock))
+	ddl_wait_for_earlier(c->stmt, relids);
+	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LINE_FIELD4);
+	if (!ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
 		return true;
 	CurrentResourceOwner = CurTransactionResourceOwner;
 	PG_TRY();
@@ -159,8 +142,6 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 		result = LockAcquire(&line, ExclusiveLock, false, true);
 		if (result == LOCKACQUIRE_NOT_AVAIL && waits)
 			(void) LockAcquire(&line, ExclusiveLock, false, false);
-		if ((result != LOCKACQUIRE_NOT_AVAIL || waits) && !superuser())
-			(void) LockAcquire(&ordinary, ShareLock, false, false);
 	}
 	PG_FINALLY();
 	{
@@ -169,7 +150,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	PG_END_TRY();
 	/* Standing in line takes as long as others' transactions do: new writers may have come. */
 	if (result == LOCKACQUIRE_NOT_AVAIL && waits)
-		wait_for_earlier(c->stmt, relids);
+		ddl_wait_for_earlier(c->stmt, relids);
 	return result != LOCKACQUIRE_NOT_AVAIL || waits;
 }
 

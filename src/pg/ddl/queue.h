@@ -1,16 +1,12 @@
 /*
- * queue.h: the lock tags of this node's schema change queue (queue.c). The guard uses them to find
- * an idle transaction that blocks other schema changes.
+ * queue.h: waits on this node that precede a reservation. ddl_internal.h has those of a schema change.
  */
 #ifndef NODEDB_DDL_QUEUE_H
 #define NODEDB_DDL_QUEUE_H
 
-#include "compat.h"
+#include "nodes/pg_list.h"
 
-#include "storage/lock.h"
+/* Wait for this node's earlier writers of the tables that the command has not locked on all nodes. */
+extern void ddl_wait_for_earlier(Node *stmt, List *relids);
 
-/* Held exclusively by this node's open transaction that has changed the schema. */
-extern LOCKTAG ddl_queue_tag(Oid database);
-/* Also held, in share mode, if that transaction's role is not a superuser. */
-extern LOCKTAG ddl_queue_tag_of_ordinary(Oid database);
 #endif

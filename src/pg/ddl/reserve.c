@@ -1,8 +1,8 @@
 /*
  * reserve.c: reserves a schema change's keys in the log before the command runs.
  *
- * The keys are one global key, which serializes the schema changes of the whole cluster, and those
- * of the relations that the command locks. Once they are granted, this node has applied all earlier
+ * The keys are those that order it against other schema changes (schema_keys.c), and those of the
+ * relations that the command locks. Once they are granted, this node has applied all earlier
  * commits. The command is then classified again, and may need more keys.
  *
  * Invariants:
@@ -11,12 +11,16 @@
  *    reservations of earlier groups while it waits.
  * 3. Nothing is reserved for a role that may not run the command (privileges.c), or for a command
  *    that has nothing to do on up-to-date catalogs.
- * 4. A command does not keep new table locks while it waits for the global key, and it asks for
- *    that key before its tables only if the key was busy. Either wait could cause a deadlock that a
+ * 4. A command does not keep new table locks while it waits for its schema keys, and it asks for
+ *    them before its tables only if they were busy. Either wait could cause a deadlock that a
  *    single server would not have.
+ * 5. A command that waits for the migrations of other databases lets later requests pass now and
+ *    then. They may come from a client that has one of those migrations open.
  */
 #include "reserve.h"
 #include "ddl.h"
+#include "queue.h"
+#include "schema_keys.h"
 #include "table_locks.h"
 
 #include "placement.h"
@@ -24,6 +28,7 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "state/member/cluster_version.h"
 #include "util/hash_table.h"
 #include "util/latch_sleep.h"
 #include "util/subtransaction.h"
@@ -61,6 +66,18 @@ static HTAB *reserved = NULL;  /* in TopTransactionContext */
 static uint64 reserved_by = 0; /* commit_reserving() when `reserved` was created */
 static uint64 reserved_index[ENTRY_GROUPS_MAX + 1];
 
+/* A mode covers the lower ones, except that SHARE allows other holders of SHARE. */
+static bool covers(uint8 held, uint8 wanted)
+{
+	return held == wanted ||
+		   (held > wanted && (held != KEY_REL_SHARE || wanted < KEY_REL_ROW_EXCLUSIVE));
+}
+
+static uint8 combine(uint8 a, uint8 b)
+{
+	return covers(a, b) ? a : covers(b, a) ? b : KEY_REL_SHARE_ROW_EXCLUSIVE;
+}
+
 static bool is_reserved(NdGroupId group, uint64 hash, uint8 mode)
 {
 	Reserved wanted = {.key = {group, hash}};
@@ -69,10 +86,10 @@ static bool is_reserved(NdGroupId group, uint64 hash, uint8 mode)
 	if (reserved_by == 0 || reserved_by != commit_reserving())
 		return false;
 	found = hash_search(reserved, &wanted.key, HASH_FIND, NULL);
-	return found != NULL && found->mode >= mode;
+	return found != NULL && covers(found->mode, mode);
 }
 
-/* Call this right after session_reserve(), while the slot has its answer. */
+/* Call this right after commit_reserve(), while the slot has its answer. */
 static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 {
 	if (reserved_by == 0 || reserved_by != commit_reserving())
@@ -90,13 +107,36 @@ static void remember_reserved(NdGroupId group, const EntryKey *keys, uint32 n)
 		bool found;
 		Reserved *r = hash_search(reserved, &wanted.key, HASH_ENTER, &found);
 
-		r->mode = found ? Max(r->mode, keys[i].mode) : keys[i].mode;
+		r->mode = found ? combine(r->mode, keys[i].mode) : keys[i].mode;
 	}
 }
 
 uint64 ddl_reserved_index(NdGroupId group)
 {
 	return reserved_by != 0 && reserved_by == commit_reserving() ? reserved_index[group] : 0;
+}
+
+static bool has_cluster(void)
+{
+	return is_reserved(PLACEMENT_DEFAULT, ddl_global_key(), GLOBAL_KEY_ALONE);
+}
+
+/* Those of the schema keys that the transaction still needs. */
+static List *not_reserved(const List *keys)
+{
+	List *missing = NIL;
+	ListCell *cell;
+
+	if (has_cluster())
+		return NIL;
+	foreach (cell, keys)
+	{
+		EntryKey *key = lfirst(cell);
+
+		if (!is_reserved(PLACEMENT_DEFAULT, key->hash, key->mode))
+			missing = lappend(missing, key);
+	}
+	return missing;
 }
 
 /* ---- what the command needs ---- */
@@ -136,23 +176,27 @@ static RelationKey *relation_keys(const DdlCommand *c, uint32 *n)
 	return keys;
 }
 
-/* Return the keys that are not reserved yet, ordered by group, and their relations in *relids. */
-static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
+/*
+ * Return the given schema keys and the keys of the relations that are not reserved yet, ordered by
+ * group, and those relations in *relids.
+ */
+static GroupKey *missing_keys(const DdlCommand *c, const List *schema_keys, uint32 *n,
+							  List **relids)
 {
 	uint32 groups = placement_groups();
 	uint32 n_relations;
 	RelationKey *relations = relation_keys(c, &n_relations);
-	Size cap = 1;
+	Size cap = 1 + list_length(schema_keys);
 	GroupKey *keys;
+	ListCell *cell;
 
 	for (uint32 i = 0; i < n_relations; i++)
 		cap += relations[i].group != 0 ? 1 : groups;
 	keys = MemoryContextAllocHuge(CurrentMemoryContext, cap * sizeof(GroupKey));
 	*n = 0;
 	*relids = NIL;
-	if (!is_reserved(PLACEMENT_DEFAULT, ddl_global_key(), DDL_GLOBAL_KEY_MODE))
-		keys[(*n)++] =
-			(GroupKey){PLACEMENT_DEFAULT, {.hash = ddl_global_key(), .mode = DDL_GLOBAL_KEY_MODE}};
+	foreach (cell, schema_keys)
+		keys[(*n)++] = (GroupKey){PLACEMENT_DEFAULT, *(EntryKey *) lfirst(cell)};
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= groups; group++)
 		for (uint32 i = 0; i < n_relations; i++)
 		{
@@ -170,11 +214,30 @@ static GroupKey *missing_keys(const DdlCommand *c, uint32 *n, List **relids)
 
 /* ---- requesting the keys ---- */
 
-static void reserve_in_group(NdGroupId group, EntryKey *keys, uint32 n, TimestampTz began)
+/* Whether a wait for this schema key can delay the schema changes of other databases. */
+static bool excludes_other_databases(const EntryKey *key)
+{
+	return key->mode != KEY_REL_SHARE && key->hash != schema_keys_database();
+}
+
+static ReserveWait choose_wait(const List *schema_keys)
+{
+	ListCell *cell;
+
+	if (!cluster_runs_0_7())
+		return RESERVE_WAIT_UNLESS_OWNER;
+	foreach (cell, schema_keys)
+		if (excludes_other_databases(lfirst(cell)))
+			return RESERVE_WAIT_YIELDING;
+	return RESERVE_WAIT;
+}
+
+static void reserve_in_group(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait,
+							 TimestampTz began)
 {
 	long wait_ms = BACKOFF_FIRST_MS;
 
-	while (!session_reserve(group, keys, n, true))
+	while (!commit_reserve(group, keys, n, wait))
 	{
 		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout))
 			ereport(
@@ -195,10 +258,10 @@ static void reserve_in_group(NdGroupId group, EntryKey *keys, uint32 n, Timestam
 }
 
 /*
- * Propose one RESERVE entry per group, starting with the default group, which has the global key.
- * Returns false if that group's keys are busy and `waits` is not set.
+ * Propose one RESERVE entry per group, starting with the default group, which has the schema keys.
+ * Returns false if that group's keys are busy and `wait` forbids waiting for them.
  */
-static bool reserve_keys(const GroupKey *keys, uint32 n, bool waits)
+static bool reserve_keys(const GroupKey *keys, uint32 n, ReserveWait wait)
 {
 	TimestampTz began = GetCurrentTimestamp();
 	EntryKey *part = MemoryContextAllocHuge(CurrentMemoryContext, n * sizeof(EntryKey));
@@ -210,9 +273,11 @@ static bool reserve_keys(const GroupKey *keys, uint32 n, bool waits)
 
 		while (i < n && keys[i].group == group)
 			part[m++] = keys[i++].key;
-		if (waits || group != PLACEMENT_DEFAULT)
-			reserve_in_group(group, part, m, began);
-		else if (session_reserve(group, part, m, false))
+		if (group != PLACEMENT_DEFAULT)
+			reserve_in_group(group, part, m, choose_wait(NIL), began);
+		else if (wait != RESERVE_NO_WAIT)
+			reserve_in_group(group, part, m, wait, began);
+		else if (commit_reserve(group, part, m, wait))
 			remember_reserved(group, part, m);
 		else
 			return false;
@@ -221,21 +286,94 @@ static bool reserve_keys(const GroupKey *keys, uint32 n, bool waits)
 	return true;
 }
 
-void ddl_reserve_schema(void)
+static bool reserve_schema_keys(const List *schema_keys, bool waits)
 {
-	GroupKey key = {PLACEMENT_DEFAULT, {.hash = ddl_global_key(), .mode = DDL_GLOBAL_KEY_MODE}};
+	List *missing = not_reserved(schema_keys);
+	List *relids;
+	GroupKey *keys;
+	uint32 n;
 
 	session_before_utility();
-	if (!is_reserved(key.group, key.key.hash, key.key.mode))
-		(void) reserve_keys(&key, 1, true);
+	keys = missing_keys(&(DdlCommand){0}, missing, &n, &relids);
+	return reserve_keys(keys, n, waits ? choose_wait(missing) : RESERVE_NO_WAIT);
 }
 
-static bool has_global_key(void)
+void ddl_reserve_keys(const List *keys)
 {
-	return is_reserved(PLACEMENT_DEFAULT, ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	(void) reserve_schema_keys(keys, true);
 }
 
-/* Returns false if another schema change is open. */
+bool ddl_try_reserve_keys(const List *keys)
+{
+	return reserve_schema_keys(keys, false);
+}
+
+void ddl_reserve_cluster(void)
+{
+	ddl_reserve_keys(schema_keys_of_cluster());
+}
+
+static List *missing_schema_keys(Node *stmt)
+{
+	return not_reserved(schema_keys_of_command(stmt));
+}
+
+static void reserve_for(Node *stmt)
+{
+	List *keys;
+
+	session_before_utility();
+	while ((keys = missing_schema_keys(stmt)) != NIL)
+	{
+		ddl_queue(&(DdlCommand){.stmt = stmt}, NIL);
+		ddl_reserve_keys(keys);
+		AcceptInvalidationMessages();
+	}
+}
+
+void ddl_reserve_schema(void)
+{
+	reserve_for(NULL);
+}
+
+void ddl_reserve_statement(Node *stmt)
+{
+	reserve_for(stmt);
+	ddl_add_schema_keys(stmt);
+}
+
+bool ddl_lacks_schema_lock(Node *stmt)
+{
+	if (has_cluster() || is_reserved(PLACEMENT_DEFAULT, schema_keys_database(), KEY_REL_EXCLUSIVE))
+		return false;
+	return !cluster_runs_0_7() || schema_keys_need_database(stmt);
+}
+
+/* ---- the write set ---- */
+
+void ddl_add_schema_keys(Node *stmt)
+{
+	ListCell *cell;
+
+	if (stmt == NULL || has_cluster())
+		writeset_key(ddl_global_key(), has_cluster() ? GLOBAL_KEY_ALONE : GLOBAL_KEY_SHARED);
+	else
+		foreach (cell, schema_keys_of_command(stmt))
+			writeset_key(((EntryKey *) lfirst(cell))->hash, ((EntryKey *) lfirst(cell))->mode);
+}
+
+/* A rollback to a savepoint removes the key together with the commands. */
+bool ddl_changes_schema(void)
+{
+	KeySource source;
+
+	return writeset_has_utility() && writeset_key_source(ddl_global_key(), &source) &&
+		   schema_keys_is_global_mode(source.mode);
+}
+
+/* ---- commands ---- */
+
+/* Returns false if a conflicting schema change is open. */
 static bool lock_and_try_to_reserve(void *arg)
 {
 	DdlCommand *c = arg;
@@ -244,8 +382,24 @@ static bool lock_and_try_to_reserve(void *arg)
 	uint32 n;
 
 	(void) ddl_lock_relations(c);
-	keys = missing_keys(c, &n, &relids);
-	return ddl_try_queue(c, relids) && reserve_keys(keys, n, false);
+	keys = missing_keys(c, missing_schema_keys(c->stmt), &n, &relids);
+	return ddl_try_queue(c, relids) && reserve_keys(keys, n, RESERVE_NO_WAIT);
+}
+
+bool ddl_reserve_relations(DdlCommand *c)
+{
+	List *relids;
+	GroupKey *keys;
+	uint32 n;
+
+	session_before_utility();
+	if (ddl_lock_relations(c))
+		return true;
+	keys = missing_keys(c, NIL, &n, &relids);
+	ddl_wait_for_earlier(c->stmt, relids);
+	(void) reserve_keys(keys, n, choose_wait(NIL));
+	pfree(keys);
+	return n > 0;
 }
 
 /* Take the next locks or keys. Returns true if the command must be classified again. */
@@ -253,6 +407,7 @@ static bool acquire_missing(DdlCommand *c)
 {
 	uint32 n;
 	GroupKey *keys;
+	List *schema_keys;
 	List *relids;
 
 	if (c->scope != DDL_CLUSTER || !ddl_may_reserve(c))
@@ -261,22 +416,20 @@ static bool acquire_missing(DdlCommand *c)
 			read_know_schema();
 		return !c->fresh;
 	}
-	if (!has_global_key() && ddl_locks_relations(c))
+	schema_keys = missing_schema_keys(c->stmt);
+	if (schema_keys != NIL && ddl_locks_relations(c))
 	{
 		if (!subtransaction_keep_if(lock_and_try_to_reserve, c))
-		{
-			ddl_queue(c, NIL);
-			ddl_reserve_schema();
-		}
+			reserve_for(c->stmt);
 		return true;
 	}
 	if (ddl_lock_relations(c))
 		return true;
-	keys = missing_keys(c, &n, &relids);
+	keys = missing_keys(c, schema_keys, &n, &relids);
 	if (n > 0)
 	{
 		ddl_queue(c, relids);
-		(void) reserve_keys(keys, n, true);
+		(void) reserve_keys(keys, n, choose_wait(schema_keys));
 	}
 	pfree(keys);
 	return n > 0 || !c->fresh;

@@ -136,7 +136,7 @@ static void write_barrier(void *number)
 				 NULL);
 	/* Invariant 1. LOCK TABLE would do the same, but it also waits for every node. */
 	parts_include_groups(bms_add_range(NULL, PLACEMENT_DEFAULT, (int) parts_groups()));
-	writeset_key(placement_key(), KEY_REL_ACCESS_SHARE);
+	parts_add_placement_key(KEY_REL_ACCESS_SHARE);
 	wal_mark_as_barrier();
 	commit_action_set(at_turn, number, false);
 }

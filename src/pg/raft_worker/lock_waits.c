@@ -102,7 +102,7 @@ static void add_reservation_edges(NdGroupId group)
 
 	for (uint64 i = 0; node_reservation(rw.node, group, i, &waiter); i++)
 		for (uint64 k = 0; waiter.since == 0 && node_reservation(rw.node, group, k, &other); k++)
-			if (k != i && is_own(other.txn) &&
+			if (txnid_compare(other.txn, waiter.txn) != 0 && is_own(other.txn) &&
 				node_reservation_waits_for(rw.node, group, &waiter, other.txn))
 				add_edge(waiter.txn, other.txn);
 }

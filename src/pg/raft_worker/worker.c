@@ -329,6 +329,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.checkpoint_every = CHECKPOINT_EVERY;
 	config.sleep_after_ticks = 2 * config.election_ticks;
 	config.orphan_ticks = ORPHAN_MS / TICK_MS;
+	config.contested_ticks = config.election_ticks;
 	config.scrub_bytes_per_s = (uint64) nodedb_scrub_rate << 10;
 	config.sequencer = SEQ_LIMITS_DEFAULT;
 	config.sequencer.groups_max = ENTRY_GROUPS_MAX; /* a schema change is a transaction over all groups */

@@ -61,6 +61,7 @@
 #define COUNTER_RANDOM_BITS 24
 #define CANCEL_WAIT_SHARE 10	/* of nodedb.commit_timeout */
 #define PROPOSALS_MAX 4
+#define YIELD_AFTER_MS 1000
 
 /* The one commit of this backend that may be under way. Static: the ABORT callback must find it whatever was freed. */
 static struct
@@ -76,6 +77,7 @@ static struct
 	uint32		told_groups;	/* data groups that the id names which was told; 0: none was */
 	uint16		reserves;		/* RESERVE entries proposed, for their sequence number */
 	int			reserve_level;	/* of the (sub)transaction that reserved first; 0: nothing is reserved */
+	bool		yields;			/* the newest RESERVE leaves the queue after YIELD_AFTER_MS */
 	bool		local_write;
 	bool		schema_change;
 	bool		awaited;		/* it ends when the connected nodes show it */
@@ -323,6 +325,12 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 		nodedb_wake(&nodedb_shared->raft_latch);
 }
 
+static bool
+deadlocks_are_detected(NdGroupId group)
+{
+	return lock_owner_policy() != LOCK_POLICY_NONE && !(replicas_are_partial() && (tx.committing || replicas_group_is_remote(group)));
+}
+
 /*
  * For a RESERVE in the queue: how long the backend may sleep, or 0 if it has to give up. It waits like for any lock. Without the cluster's deadlock detector, which older members
  * lack, nodedb.commit_timeout ends the wait. So it does at commit in a partial cluster, where no node may see all reservations of a cycle (node/circle.c).
@@ -335,7 +343,9 @@ wait_in_queue(TimestampTz began)
 	session_check_doomed();
 	lock_waiting_begin((LockWait) {.kind = LOCK_WAIT_RESERVATION, .alias = tx.counter, .mode = KEY_REL_EXCLUSIVE});
 	sleep_ms = lock_waiting_check();
-	if (lock_owner_policy() != LOCK_POLICY_NONE && !(replicas_are_partial() && (tx.committing || replicas_group_is_remote(nodedb_my_slot()->group))))
+	if (tx.yields)
+		return Min(sleep_ms, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), TimestampTzPlusMilliseconds(began, YIELD_AFTER_MS)));
+	if (deadlocks_are_detected(nodedb_my_slot()->group))
 		return sleep_ms;
 	return Min(sleep_ms, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), TimestampTzPlusMilliseconds(began, nodedb_commit_timeout)));
 }
@@ -448,25 +458,49 @@ commit_base(NdGroupId group)
 
 /* ---- reservation ---- */
 
-bool
-session_reserve(NdGroupId group, EntryKey *keys, uint32 n, bool queues)
+static void
+submit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait)
 {
 	NdBuf		header;
 	TxnId		id = commit_txn_id();
 	uint64		base = commit_base(group);
-	uint64		index;
 
 	nd_buf_init(&header);
 	if (entry_encode_header(&header, ENTRY_RESERVE, ++tx.reserves, id, base, keys, n, NULL, 0) != ND_OK)
 		header.failed = true;
-	if (queues)
+	if (wait != RESERVE_NO_WAIT)
 		nd_buf_varint(&header, 0);	/* no age limit */
+	if (wait >= RESERVE_WAIT && in_group[group].owns)
+		nd_buf_u8(&header, 1);	/* it waits although it is an owner */
 	commit_check(&header);
 	if (tx.reserve_level == 0)
 		tx.reserve_level = GetCurrentTransactionNestLevel();
+	/* A long wait must not use up the numbers of the transaction's RESERVE entries. */
+	tx.yields = wait == RESERVE_WAIT_YIELDING && deadlocks_are_detected(group) && tx.reserves < PG_UINT16_MAX / 4;
 	enter_log(group, base);
 	submit(ENTRY_RESERVE, group, &header, 0, 0);
 	nd_buf_free(&header);
+}
+
+bool
+session_reserve(NdGroupId group, EntryKey *keys, uint32 n, bool queues)
+{
+	return commit_reserve(group, keys, n, queues ? RESERVE_WAIT_UNLESS_OWNER : RESERVE_NO_WAIT);
+}
+
+bool
+commit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait)
+{
+	uint64		index;
+
+	submit_reserve(group, keys, n, wait);
+	/* A request that does not wait ends the earlier one's place in the queue. To lock_timeout, it is all one wait. */
+	while (tx.yields && await_answer() == SLOT_TAKEN)
+	{
+		submit_reserve(group, keys, n, RESERVE_NO_WAIT);
+		if (await_answer() == SLOT_REFUSED && nodedb_my_slot()->verdict.kind == VERDICT_ABORT_RESERVED)
+			submit_reserve(group, keys, n, wait);
+	}
 	/* One that leaves the queue unserved is ended by its transaction's next entry: TXN, or CANCEL. Should its turn come before, no harm. */
 	if (!await_side_request(group))
 	{

@@ -15,6 +15,19 @@ extern void commit_aborted(void);		/* XACT_EVENT_ABORT: never raises */
 extern void commit_subxact(SubXactEvent event);	/* never raises */
 extern uint64 commit_reserving(void);	/* what the transaction has reserved stands as long as this is the same; 0: nothing */
 extern bool commit_outcome_open(void);	/* proposed, no definite answer yet */
+
+/* What a reservation does if its keys are busy. The last two need a cluster that runs 0.7. */
+typedef enum ReserveWait
+{
+	RESERVE_NO_WAIT,
+	RESERVE_WAIT_UNLESS_OWNER,	/* it is refused if the transaction has keys in the group */
+	RESERVE_WAIT,
+	RESERVE_WAIT_YIELDING		/* once a second, it lets the later requests pass */
+} ReserveWait;
+
+/* session_reserve() with more ways to wait. */
+extern bool commit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait);
+
 /* Text of this transaction's id, palloc'd: node.incarnation.counter, and .base for each data group. Gives it one if it has none. */
 extern char *commit_transaction_id(void);
 /*

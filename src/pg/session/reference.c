@@ -7,6 +7,7 @@
 #include "foreign_key_query.h"
 #include "read_internal.h"
 
+#include "capture/parts.h"
 #include "capture/writeset_internal.h"
 #include "placement.h"
 #include "scale/remote/remote.h"
@@ -134,7 +135,7 @@ void reference_before_commit(void)
 	if (!writeset_may_change_reference() || parts_groups() == 1)
 		return;
 	/* A group that this node does not know yet can have received its first table. */
-	writeset_key(placement_key(), KEY_REL_ACCESS_SHARE);
+	parts_add_placement_key(KEY_REL_ACCESS_SHARE);
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= parts_groups(); group++)
 		reserve_in_group(group);
 }

@@ -14,6 +14,7 @@
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/reserve.h"
 
 #include "hooks.h"
 #include "state/member/databases.h"
@@ -139,7 +140,7 @@ static void replicate_extension_versions(CommandId command)
 						 quote_literal_cstr(TextDatumGetCString(version)),
 						 quote_literal_cstr(NameStr(form->extname)));
 		ddl_reserve_schema();
-		writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+		ddl_add_schema_keys(NULL);
 		ddl_record_command(psprintf("DO %s", quote_literal_cstr(block)));
 		catalog_guard_accept(ExtensionRelationId, form->oid, command);
 	}

@@ -13,7 +13,7 @@
  * follow the session's rollbacks.
  *
  * Invariants:
- * 1. The worker has reserved the schema before the session runs a command.
+ * 1. The worker has reserved a command's keys before the session runs it.
  * 2. The session commits after the entry is committed in the log, in the entry's turn, and before
  *    the worker commits the ledger row.
  * 3. The session's commit stores a receipt in a shared catalog. If the worker fails or the server
@@ -26,6 +26,7 @@
  */
 #include "ddl/database/database_apply.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/schema_keys.h"
 #include "role_local.h"
 #include "role_relay.h"
 #include "role_relay_protocol.h"
@@ -77,7 +78,7 @@ typedef struct RoleRelay
 	shm_mq_handle *to;
 	shm_mq_handle *from;
 	char *receipt;			 /* identifies this transaction */
-	char *roles_query;		 /* NULL until the schema is reserved */
+	char *roles_query;		 /* NULL until keys are reserved */
 	bool in_turn;			 /* the worker waits for the session's commit */
 	SubTransactionId *marks; /* of the worker's subtransactions, outermost first */
 	int n_marks;
@@ -231,21 +232,40 @@ static const char *call_worker(RoleRelay *f, StringInfo request)
 	return NULL;
 }
 
-static void reserve_schema(RoleRelay *f)
+static void reserve_keys(const List *keys)
 {
 	StringInfoData request;
+	ListCell *cell;
 
+	if (relay == NULL)
+		begin_relay();
 	begin_request(&request, RELAY_RESERVE);
-	f->roles_query = MemoryContextStrdup(TopTransactionContext, call_worker(f, &request) + 1);
+	foreach (cell, keys)
+	{
+		pq_sendint64(&request, ((EntryKey *) lfirst(cell))->hash);
+		pq_sendbyte(&request, ((EntryKey *) lfirst(cell))->mode);
+	}
+	relay->roles_query =
+		MemoryContextStrdup(TopTransactionContext, call_worker(relay, &request) + 1);
 	AcceptInvalidationMessages();
+}
+
+/* The session computes the keys, because only it sees its earlier commands. */
+void ddl_role_relay_reserve_for(Node *stmt)
+{
+	List *reserved = NIL;
+	List *keys;
+
+	while (!schema_keys_contain(reserved, keys = schema_keys_of_command(stmt)))
+	{
+		reserve_keys(keys);
+		reserved = keys;
+	}
 }
 
 void ddl_role_relay_reserve(void)
 {
-	if (relay == NULL)
-		begin_relay();
-	if (relay->roles_query == NULL)
-		reserve_schema(relay);
+	reserve_keys(schema_keys_of_cluster());
 }
 
 /* The worker rolls back what is left of its transaction, and ends. */
@@ -300,7 +320,7 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 	if (IsA(stmt, CreateRoleStmt) || IsA(stmt, AlterRoleStmt))
 		text = ddl_hash_password(stmt, text);
 	ddl_settings_check(stmt);
-	ddl_role_relay_reserve();
+	ddl_role_relay_reserve_for(stmt);
 	/* The command may name a database that has been replaced by a node-local one meanwhile. */
 	if (!ddl_is_of_server(stmt))
 	{
@@ -350,6 +370,8 @@ static void commit_entry(RoleRelay *f)
 {
 	StringInfoData request;
 
+	/* A node stores one receipt, so such transactions commit one at a time. */
+	reserve_keys(schema_keys_of_resource(RECEIPT_SETTING));
 	lock_receipt(ExclusiveLock);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	SetSecurityLabel(&receipt_address, RECEIPT_PROVIDER, f->receipt);

@@ -1,7 +1,7 @@
 /*
  * role_relay_worker.c: the worker that puts role commands of another database into the log.
  *
- * It has one transaction in the replicated database, which reserves the schema, collects the
+ * It has one transaction in the replicated database, which reserves the keys, collects the
  * session's command records and maintains nodedb.node_roles. It runs none of the commands,
  * except for CREATE DATABASE and DROP DATABASE. role_relay.c has the invariants.
  */
@@ -31,6 +31,7 @@
 #include "storage/latch.h"
 #include "storage/shm_mq.h"
 #include "utils/guc.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -75,21 +76,31 @@ static void send_reply(RelayMessage kind, const char *text)
 	(void) shm_mq_send(replies, strlen(reply) + 1, reply, false, true);
 }
 
-static void reserve_schema(void *arg)
+static void reserve_keys(void *keys)
 {
-	DdlCommand command = {.stmt = (Node *) makeNode(CreateRoleStmt)};
-
-	ddl_classify_and_reserve(&command);
+	ddl_reserve_keys(keys);
 }
 
-static const char *handle_reserve(const char *session)
+/* This ends the subtransaction that protects the earlier commands from an error here. */
+static const char *handle_reserve(StringInfo request, const char *session)
 {
+	List *keys = NIL;
 	const char *query;
 
+	while (request->cursor < request->len)
+	{
+		EntryKey *key = palloc(sizeof(EntryKey));
+
+		key->hash = pq_getmsgint64(request);
+		key->mode = pq_getmsgbyte(request);
+		keys = lappend(keys, key);
+	}
 	PushActiveSnapshot(GetTransactionSnapshot());
-	worker_session_call(session, reserve_schema, NULL);
-	query = ddl_roles_query();
+	worker_session_call(session, reserve_keys, keys);
+	AcceptInvalidationMessages();
+	query = MemoryContextStrdup(TopTransactionContext, ddl_roles_query());
 	PopActiveSnapshot();
+	ReleaseCurrentSubTransaction();
 	return query;
 }
 
@@ -135,7 +146,7 @@ static void handle_record(StringInfo request)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
 	check_roles(&names);
-	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	ddl_add_schema_keys(NULL);
 	foreach (cell, names.lost)
 		value_names_end_name(AuthIdRelationId, strVal(lfirst(cell)));
 	writeset_utility(request->data + request->cursor, request->len - request->cursor);
@@ -182,7 +193,7 @@ static void handle_execute(StringInfo request)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
 	check_roles(&names);
-	writeset_key(ddl_global_key(), DDL_GLOBAL_KEY_MODE);
+	ddl_add_schema_keys(NULL);
 	writeset_utility(data, size);
 	database_exclude_replay();
 	PopActiveSnapshot();
@@ -209,9 +220,11 @@ static void handle_request(StringInfo request)
 			StartTransactionCommand();
 		if (kind == RELAY_RECORD || kind == RELAY_COMMIT)
 			roll_back_levels(request);
+		if (kind == RELAY_RESERVE)
+			BeginInternalSubTransaction(NULL);
 		worker_session_adopt(session);
 		if (kind == RELAY_RESERVE)
-			result = handle_reserve(session);
+			result = handle_reserve(request, session);
 		else if (kind == RELAY_RECORD)
 			handle_record(request);
 		else if (kind == RELAY_EXECUTE)
@@ -224,7 +237,7 @@ static void handle_request(StringInfo request)
 	{
 		HOLD_INTERRUPTS();
 		EmitErrorReport();
-		if (kind == RELAY_RECORD && GetCurrentTransactionNestLevel() > 1)
+		if ((kind == RELAY_RECORD || kind == RELAY_RESERVE) && GetCurrentTransactionNestLevel() > 1)
 			RollbackAndReleaseCurrentSubTransaction();
 		else
 			AbortCurrentTransaction();

@@ -11,12 +11,14 @@
  * 1. A replica never substitutes another role. nodedb.node_roles can be a minute old, so a command
  *    can pass the check by mistake. The node that lacks the role then waits (replay.c).
  * 2. A role command of the home database updates the rows of all nodes in its own transaction, so a
- *    new role never appears as a difference. After one of another database, each node publishes its
- *    roles at once.
+ *    new role does not appear as a difference. It skips that if it would have to wait for another
+ *    transaction. After any role command, each node publishes its roles at once.
  */
 #include "ddl/database/database_apply.h"
 #include "ddl/database/database_hook.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/reserve.h"
+#include "ddl/schema_keys.h"
 #include "internal.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
@@ -374,25 +376,24 @@ char *ddl_server_text(Node *stmt)
 
 /* ---- which roles a command needs ---- */
 
-static void add_name(List **names, const char *name)
+char *ddl_role_name(const RoleSpec *spec)
 {
-	/* PostgreSQL reports a role that does not exist on this node. */
-	if (name != NULL && OidIsValid(get_role_oid(name, true)))
-		*names = list_append_unique(*names, makeString(pstrdup(name)));
+	if (spec == NULL || spec->roletype == ROLESPEC_PUBLIC)
+		return NULL;
+	if (spec->roletype == ROLESPEC_CSTRING)
+		return spec->rolename;
+	return GetUserNameFromId(get_rolespec_oid(spec, false), true);
 }
 
-static void add_oid(List **names, Oid role)
+static void add_name(List **names, const char *name)
 {
-	if (role != BOOTSTRAP_SUPERUSERID)
-		add_name(names, GetUserNameFromId(role, true));
+	if (name != NULL)
+		*names = list_append_unique(*names, makeString(pstrdup(name)));
 }
 
 static void add_spec(List **names, RoleSpec *spec)
 {
-	/* CURRENT_USER and SESSION_USER are always checked. */
-	if (spec != NULL && spec->roletype == ROLESPEC_CSTRING &&
-		get_role_oid(spec->rolename, true) != BOOTSTRAP_SUPERUSERID)
-		add_name(names, spec->rolename);
+	add_name(names, ddl_role_name(spec));
 }
 
 static void add_specs(List **names, List *specs)
@@ -404,24 +405,36 @@ static void add_specs(List **names, List *specs)
 			add_spec(names, lfirst(lc));
 }
 
-/* The roles that the command uses, except those that it creates or drops. */
-static List *needed(Node *stmt)
+static void add_options(List **names, List *options)
+{
+	ListCell *lc;
+
+	foreach (lc, options)
+		if (lfirst_node(DefElem, lc)->arg != NULL && IsA(lfirst_node(DefElem, lc)->arg, List))
+			add_specs(names, (List *) lfirst_node(DefElem, lc)->arg);
+}
+
+List *ddl_roles_named(Node *stmt)
 {
 	List *names = NIL;
 	ListCell *lc;
 
-	add_oid(&names, GetUserId());
-	add_oid(&names, GetSessionUserId());
 	switch (nodeTag(stmt))
 	{
 		case T_CreateRoleStmt:
-			foreach (lc, ((CreateRoleStmt *) stmt)->options)
-				if (lfirst_node(DefElem, lc)->arg != NULL &&
-					IsA(lfirst_node(DefElem, lc)->arg, List))
-					add_specs(&names, (List *) lfirst_node(DefElem, lc)->arg);
+			add_options(&names, ((CreateRoleStmt *) stmt)->options);
 			break;
 		case T_AlterRoleStmt:
 			add_spec(&names, ((AlterRoleStmt *) stmt)->role);
+			add_options(&names, ((AlterRoleStmt *) stmt)->options);
+			break;
+		case T_CommentStmt:
+			if (((CommentStmt *) stmt)->objtype == OBJECT_ROLE)
+				add_name(&names, strVal(((CommentStmt *) stmt)->object));
+			break;
+		case T_CreatedbStmt:
+			if (database_option((CreatedbStmt *) stmt, "owner") != NULL)
+				add_name(&names, defGetString(database_option((CreatedbStmt *) stmt, "owner")));
 			break;
 		case T_AlterRoleSetStmt:
 			add_spec(&names, ((AlterRoleSetStmt *) stmt)->role);
@@ -430,6 +443,7 @@ static List *needed(Node *stmt)
 			foreach (lc, ((GrantRoleStmt *) stmt)->granted_roles)
 				add_name(&names, lfirst_node(AccessPriv, lc)->priv_name);
 			add_specs(&names, ((GrantRoleStmt *) stmt)->grantee_roles);
+			add_spec(&names, ((GrantRoleStmt *) stmt)->grantor);
 			break;
 		case T_RenameStmt:
 			if (((RenameStmt *) stmt)->renameType == OBJECT_ROLE)
@@ -437,12 +451,11 @@ static List *needed(Node *stmt)
 			break;
 		case T_GrantStmt:
 			add_specs(&names, ((GrantStmt *) stmt)->grantees);
+			add_spec(&names, ((GrantStmt *) stmt)->grantor);
 			break;
 		case T_AlterDefaultPrivilegesStmt:
 			add_specs(&names, ((AlterDefaultPrivilegesStmt *) stmt)->action->grantees);
-			foreach (lc, ((AlterDefaultPrivilegesStmt *) stmt)->options)
-				if (strcmp(lfirst_node(DefElem, lc)->defname, "roles") == 0)
-					add_specs(&names, (List *) lfirst_node(DefElem, lc)->arg);
+			add_options(&names, ((AlterDefaultPrivilegesStmt *) stmt)->options);
 			break;
 		case T_AlterOwnerStmt:
 			add_spec(&names, ((AlterOwnerStmt *) stmt)->newowner);
@@ -460,6 +473,8 @@ static List *needed(Node *stmt)
 			break;
 		case T_CreateSchemaStmt:
 			add_spec(&names, ((CreateSchemaStmt *) stmt)->authrole);
+			foreach (lc, ((CreateSchemaStmt *) stmt)->schemaElts)
+				names = list_concat_unique(names, ddl_roles_named(lfirst(lc)));
 			break;
 		case T_CreatePolicyStmt:
 			add_specs(&names, ((CreatePolicyStmt *) stmt)->roles);
@@ -469,6 +484,24 @@ static List *needed(Node *stmt)
 			break;
 		default:
 			break;
+	}
+	return names;
+}
+
+/* Those that other nodes must have. PostgreSQL reports a role that does not exist on this node. */
+static List *needed(Node *stmt)
+{
+	List *names = ddl_roles_named(stmt);
+	ListCell *lc;
+
+	add_name(&names, GetUserNameFromId(GetUserId(), true));
+	add_name(&names, GetUserNameFromId(GetSessionUserId(), true));
+	foreach (lc, names)
+	{
+		Oid role = get_role_oid(strVal(lfirst(lc)), true);
+
+		if (!OidIsValid(role) || role == BOOTSTRAP_SUPERUSERID)
+			names = foreach_delete_current(names, lc);
 	}
 	return names;
 }
@@ -725,6 +758,8 @@ void ddl_roles_note_names(const RoleNames *names, const char *all_roles)
 		{TEXTARRAYOID, name_array(names->lost)}, ARGUMENT_TEXT(all_roles != NULL ? all_roles : ""));
 	Rights caller;
 
+	if (!ddl_try_reserve_keys(schema_keys_of_resource("nodedb.node_roles")))
+		return;
 	session_internal_begin(&caller);
 	internal_run("DELETE FROM nodedb.node_roles WHERE role = ANY ($3)", arguments);
 	internal_run(
@@ -803,7 +838,6 @@ bool ddl_publish_roles(void)
 /* The task cannot lock the catalogs until this transaction ends, and is then retried. */
 void ddl_roles_republish(Node *stmt)
 {
-	if (ddl_is_of_server(stmt) && ddl_is_member() && !databases_current_is_home() &&
-		databases_current_is_replicated())
+	if (ddl_is_of_server(stmt) && ddl_is_member())
 		database_workers_wake(WORKER_LEASES, DATABASE_ID_HOME, DATABASE_WORK_PERIODIC);
 }

@@ -11,6 +11,10 @@
  * memberships and settings, privileges on settings, and the replicated database itself.
  */
 extern bool ddl_is_of_server(Node *stmt);
+/* The name of the role, or NULL for PUBLIC and for no role. */
+extern char *ddl_role_name(const RoleSpec *spec);
+/* String nodes: the roles that the command names, except those that it creates or drops. */
+extern List *ddl_roles_named(Node *stmt);
 /* The text to replicate instead of the command's own text, or NULL. */
 extern char *ddl_server_text(Node *stmt);
 
@@ -64,7 +68,7 @@ extern void ddl_roles_note_names(const RoleNames *names, const char *all_roles);
 
 /* Publish this node's roles in nodedb.node_roles. The lease worker calls this periodically. */
 extern bool ddl_publish_roles(void);
-/* On every node, after any command: publish them soon if it changed roles in another database. */
+/* On every node, after any command: publish them soon if it changed roles. */
 extern void ddl_roles_republish(Node *stmt);
 
 #endif

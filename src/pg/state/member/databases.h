@@ -17,8 +17,8 @@
  * the maximum over all ledgers. A crash leaves a prefix of the commits, because there is one WAL.
  *
  * Order between databases:
- * 1. All databases share one schema change key (ddl_global_key()). So commands on roles and
- *    databases are ordered against every schema change, and may run in any replicated database.
+ * 1. Each database has its own schema lock. Commands on roles and databases may run in any
+ *    replicated database, and are ordered against the commands they affect (ddl/schema_keys.c).
  * 2. A schema change has a part in every group, so it has the same place among the entries of all
  *    databases on every node. No applier starts a later ticket while one replays an earlier one.
  * 3. An entry whose database is not replicated at the entry's turn has no effect. Its ledger row

@@ -1,0 +1,172 @@
+#!/usr/bin/env python3
+"""Each database has its own schema lock, and commands on roles wait only for those they affect."""
+import time
+
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
+import pq
+from scenario import SECONDS, Session, local, make, wait_until_blocked
+
+setup(nodes=3, scope="server", init_options="data_groups => 2",
+      conf=["nodedb.default_data_group = 2"])
+
+PATIENT = "SET lock_timeout = '40s'"
+BRIEF = "SET lock_timeout = 100"
+
+
+class Client(Session):
+    """A session in any database. Its waits end, so that a fault cannot hang the test."""
+
+    def __init__(self, c, node, database=None, user="postgres"):
+        super().__init__(c, node)
+        self.connection.close()
+        self.connection = pq.Connection(
+            c.dsn(node, database).replace("user=postgres", "user=" + user), 120)
+        self.pid = self.connection.pid
+        self.execute(PATIENT)
+
+
+def on_each(c, query, database=None):
+    seen = [c.value(i, query, database=database) for i in c.running()]
+    equal(seen, [seen[0]] * len(seen), query)
+    return seen[0]
+
+
+@fixture
+def databases(c):
+    make(c, "CREATE ROLE app LOGIN CREATEROLE", "CREATE ROLE readers", "CREATE ROLE guest",
+         "CREATE DATABASE shop OWNER app", "CREATE DATABASE blog OWNER app")
+
+
+def migrate_together(c, suffix, user, *places):
+    """One client has a migration open in each place, and commits them at the end."""
+    clients = [Client(c, node, database, user) for node, database in places]
+    for i, client in enumerate(clients):
+        client.execute("BEGIN; CREATE TABLE old (id int PRIMARY KEY);"
+                       " ALTER TABLE old RENAME TO t_{0}; CREATE ROLE r_{0}_{1};"
+                       " GRANT r_{0}_{1} TO CURRENT_USER;"
+                       " GRANT SELECT ON t_{0} TO r_{0}_{1}, guest".format(suffix, i))
+    for client in clients:
+        client.start("COMMIT")
+    for client in clients:
+        equal(client.end(), "ok", str(getattr(client, "error", "")))
+        client.connection.close()
+    for i, (_, database) in enumerate(places):
+        equal(on_each(c, "SELECT has_table_privilege('r_{0}_{1}', 't_{0}', 'SELECT')"
+                      .format(suffix, i), database), "t")
+
+
+@test
+def one_client_migrates_several_databases(c):
+    migrate_together(c, "a", "postgres", (1, None), (1, "shop"), (2, "blog"))
+    migrate_together(c, "b", "app", (2, "shop"), (3, "blog"))
+    poll("the nodes to publish their roles",
+         lambda: not c.execute(1, "SELECT * FROM nodedb.role_differences"), 2 * SECONDS)
+
+
+@test
+def commands_wait_if_they_could_change_a_replay(c):
+    make(c, "CREATE ROLE named", "CREATE ROLE staff", "CREATE ROLE above", "GRANT staff TO app")
+    with Client(c, 1, "shop", "app") as migration, Client(c, 2) as other:
+        migration.execute("BEGIN; CREATE TABLE kept (id int); GRANT SELECT ON kept TO named;"
+                          " CREATE ROLE taken")
+        other.execute(BRIEF)
+        for command in ("DROP ROLE named", "ALTER ROLE named RENAME TO renamed", "DROP ROLE staff",
+                        "CREATE ROLE taken", "ALTER ROLE app NOCREATEROLE", "REVOKE staff FROM app",
+                        "GRANT above TO staff", "ALTER DATABASE shop OWNER TO postgres",
+                        "REVOKE CREATE ON DATABASE shop FROM app", "REASSIGN OWNED BY app TO staff",
+                        "SELECT nodedb.add_data_groups(1)"):
+            fails("55P03", other.execute, command)
+        other.execute(PATIENT)
+        for command in ("ALTER ROLE app PASSWORD 'new'", "GRANT above TO named", "DROP ROLE above",
+                        "ALTER DATABASE shop SET work_mem = '5MB'",
+                        "GRANT CONNECT ON DATABASE shop TO named"):
+            other.execute(command)
+        migration.execute("COMMIT")
+        fails("2BP01", other.execute, "DROP ROLE named")
+
+
+@test
+def a_waiting_role_command_lets_migrations_pass(c):
+    make(c, "CREATE ROLE later")
+    with Client(c, 1, "shop", "app") as first, Client(c, 3, "blog", "app") as second, \
+            Client(c, 2) as administrator:
+        first.execute("BEGIN; CREATE TABLE passed (id int)")
+        administrator.start("GRANT later TO app")
+        wait_until_blocked(c, administrator, first)
+        second.execute("CREATE TABLE passed (id int)")
+        assert administrator.busy()
+        first.execute("COMMIT")
+        equal(administrator.end(), "ok")
+
+
+@test
+def an_idle_migration_is_waited_for_visibly(c):
+    """The waiter has keys already, and waits for longer than nodedb.commit_timeout."""
+    with Client(c, 1, "shop", "app") as idle, Client(c, 1, "shop") as near, \
+            Client(c, 2, "shop") as far:
+        idle.execute("BEGIN; CREATE TABLE first_come (id int)")
+        fails("55P03", near.execute, BRIEF + "; CREATE TABLE near (id int)")
+        near.start("CREATE TABLE near (id int)")
+        poll("pg_blocking_pids() to show the wait", lambda: local(
+            c, 1, "SELECT 1 WHERE $1 = ANY (pg_blocking_pids($2))", idle.pid, near.pid), SECONDS)
+        far.execute("BEGIN; CREATE ROLE has_keys; SET LOCAL nodedb.commit_timeout = '1s'")
+        far.start("CREATE TABLE far (id int); RESET nodedb.commit_timeout; COMMIT")
+        wait_until_blocked(c, far, idle)
+        poll("the wait to outlast the timeout", lambda: local(
+            c, 2, "SELECT 1 FROM nodedb.locks WHERE pid = $1 AND wait_start < now() - '1.2s'"
+            "::interval", far.pid), SECONDS)
+        idle.execute("COMMIT")
+        equal((near.end(), far.end()), ("ok", "ok"))
+
+
+@long_test
+def migrations_that_want_each_others_roles_deadlock(c):
+    with Client(c, 1, "shop") as one, Client(c, 2, "blog") as two:
+        one.execute("BEGIN; CREATE ROLE left_role")
+        two.execute("BEGIN; CREATE ROLE right_role")
+        one.start("CREATE ROLE right_role; ROLLBACK")
+        two.start("CREATE ROLE left_role; ROLLBACK")
+        equal(sorted((one.end(), two.end())), ["40P01", "ok"])
+
+
+@long_test
+def node_local_databases_change_roles_together(c):
+    with Client(c, 1, "template1") as one, Client(c, 2, "template1") as two:
+        one.execute("BEGIN; CREATE ROLE relayed_1")
+        two.execute("BEGIN; CREATE ROLE relayed_2; SAVEPOINT s; " + BRIEF)
+        fails("55P03", two.execute, "CREATE ROLE relayed_1")
+        two.execute("ROLLBACK TO s")
+        one.start("COMMIT")
+        two.start("COMMIT")
+        equal((one.end(), two.end()), ("ok", "ok"))
+    equal(on_each(c, "SELECT count(*) FROM pg_roles WHERE rolname ~ '^relayed_'"), "2")
+
+
+@long_test
+def an_absent_node_replays_concurrent_migrations(c):
+    c.stop(3)
+    migrate_together(c, "c", "app", (1, "shop"), (2, "blog"))
+    c.start(3)
+    c.wait_ready()
+    equal(on_each(c, "SELECT has_table_privilege('r_c_1', 't_c', 'SELECT')", "blog"), "t")
+
+
+@long_test
+def locks_of_a_killed_node_pass_on(c):
+    """The limit leaves room for a busy machine. Without a waiter, they last for ten seconds."""
+    make(c, "CREATE TABLE item (id int PRIMARY KEY)")
+    with Client(c, 3) as doomed, Client(c, 1) as writer, Client(c, 2) as poller:
+        doomed.execute("SELECT pg_advisory_lock(1)")
+        doomed.execute("BEGIN; ALTER TABLE item ADD note text")
+        c.kill(3)
+        began = time.monotonic()
+        writer.start("INSERT INTO item VALUES (1)")
+        poll("the advisory lock",
+             lambda: poller.value("SELECT pg_try_advisory_lock(1)") == "t", SECONDS, 0.05)
+        equal(writer.end(), "ok")
+        assert time.monotonic() - began < 7
+    c.start(3)
+    c.wait_ready()
+
+
+main()
