@@ -4,7 +4,7 @@ an owner restores its own dump, and a snapshot of one node is never imported on 
 import glob
 import subprocess
 
-from harness import Error, equal, fails, long_test, main, poll, setup, test
+from harness import LONG, Error, equal, fails, long_test, main, poll, setup, test
 import pq
 import replicas
 from scenario import BIN, same_schema
@@ -14,6 +14,7 @@ setup(nodes=3, init_options="data_groups => 3",
 
 ROWS = "SELECT g AS id, g % 7 AS a, g % 14 AS b FROM generate_series(1, 700) g"
 SIZE = "SELECT reltuples, relpages <> 0 FROM pg_class WHERE oid = to_regclass($1)"
+WORKER = "FROM pg_stat_activity WHERE backend_type = 'nodedb statistics'"
 DISTINCT = "SELECT n_distinct FROM pg_stats WHERE tablename = $1 AND attname = $2"
 
 
@@ -71,6 +72,29 @@ def analyze_that_must_stay_on_its_node(c):
             session.execute(sql)
     await_no_requests(c)
     equal([c.value(i, DISTINCT, "quiet", "a") for i in c], ["7", None, None])
+
+
+@test
+def background_analyze_yields_to_commands(c):
+    c.execute(1, f"""CREATE TABLE busy AS {ROWS}; CREATE TABLE gate AS SELECT true AS is_closed;
+        CREATE FUNCTION slow(a int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
+            IF pg_backend_pid() IN (SELECT pid {WORKER}) THEN
+                PERFORM pg_sleep(600) FROM public.gate WHERE is_closed;
+            END IF;
+            RETURN a;
+        END $$;
+        CREATE INDEX ON busy (slow(a))""")
+    commands = [(1, "ALTER TABLE busy ADD c int"), (2, "VACUUM busy")]
+    if LONG:
+        commands += [(1, "ALTER TABLE busy ALTER a SET STATISTICS 50"), (2, "VACUUM FULL busy"),
+                     (1, "BEGIN; LOCK busy; COMMIT"), (3, "CREATE INDEX ON busy (b)")]
+    for node, sql in commands:
+        c.execute(1, "ANALYZE busy")
+        await_rows(c, [2], [("PgSleep",)], "SELECT wait_event " + WORKER)
+        c.execute(node, sql)
+    c.execute(1, "UPDATE gate SET is_closed = false")
+    c.execute(1, "ALTER TABLE busy ADD d int")
+    await_analyzed(c, c, "busy")
 
 
 @test

@@ -400,6 +400,7 @@ void statistics_execute_request(StringInfo body)
 	await_rows(relid);
 	if ((rel = try_relation_open(relid, ShareUpdateExclusiveLock)) == NULL)
 		return;
+	statistics_yield_table(relid);
 	/* The client's search path must not apply to the index functions of another role's table. */
 	if (rel->rd_rel->relowner == get_role_oid(owner, true))
 	{

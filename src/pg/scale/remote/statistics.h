@@ -70,6 +70,8 @@ extern void statistics_execute_request(StringInfo body);
 
 /* ---- statistics_worker.c ---- */
 
+/* Cancel the worker's task if another process waits for this table, which the task has locked. */
+extern void statistics_yield_table(Oid relid);
 /*
  * For the home database's lease worker, with the DATABASE_WORK flags that it has taken. Returns the
  * milliseconds until the next call is due.

@@ -12,6 +12,7 @@
  * 1. The worker keeps no state and changes only this node's statistics, so it can end at any time.
  * 2. Each table has its own transaction. A table that is locked, has no reachable replica or causes
  *    an error is skipped until the next round. A request is retried unless its error is permanent.
+ * 3. The worker gives up a table within three YIELD_CHECK_MS if another process waits for its lock.
  */
 #include "statistics.h"
 
@@ -33,7 +34,9 @@
 #include "pgstat.h"
 #include "postmaster/autovacuum.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "utils/lsyscache.h"
+#include "utils/timeout.h"
 #include "utils/timestamp.h"
 
 /* The replicas have caught up with a manual ANALYZE after this many rounds (branch/analyze.c). */
@@ -42,7 +45,55 @@
 #define PAUSE_FIRST_MS 100
 #define PAUSE_LAST_MS 10000
 
+#define YIELD_CHECK_MS 30
+
 typedef void Task(void *arg);
+
+static TimeoutId yield_timeout;
+static List *locked_tables; /* the table that is being analyzed, and then its partitions */
+
+/* ---- yielding to other processes ---- */
+
+/* This reads the lock table without its locks. A wrong result only causes a retry or a delay. */
+static bool is_blocking(const volatile PGPROC *proc)
+{
+	const volatile LOCK *lock = proc->waitLock;
+
+	if (lock == NULL || lock->tag.locktag_type != LOCKTAG_RELATION ||
+		lock->tag.locktag_field1 != MyDatabaseId)
+		return false;
+	if (proc->waitLockMode == AccessExclusiveLock)
+		return list_member_oid(locked_tables, lock->tag.locktag_field2);
+	return proc->waitLockMode >= ShareUpdateExclusiveLock &&
+		   lock->tag.locktag_field2 == linitial_oid(locked_tables);
+}
+
+/* A signal handler. It ignores a short wait, such as that of another node's statistics worker. */
+static void cancel_if_blocking(void)
+{
+	static bool was_blocking = false;
+	bool blocks = false;
+
+	for (uint32 i = 0; i < ProcGlobal->allProcCount && !blocks; i++)
+		blocks = is_blocking(&ProcGlobal->allProcs[i]);
+	if (blocks && was_blocking)
+		QueryCancelPending = InterruptPending = true;
+	was_blocking = blocks;
+}
+
+void statistics_yield_table(Oid relid)
+{
+	locked_tables = find_all_inheritors(relid, NoLock, NULL);
+	enable_timeout_every(yield_timeout, GetCurrentTimestamp(), YIELD_CHECK_MS);
+}
+
+static void stop_yielding(void)
+{
+	disable_timeout(yield_timeout, false);
+	QueryCancelPending = false;
+}
+
+/* ---- rounds ---- */
 
 static bool is_reachable(Oid relid)
 {
@@ -93,6 +144,7 @@ static void refresh_table(void *arg)
 	rel = try_relation_open(relid, NoLock);
 	if (rel == NULL)
 		return;
+	statistics_yield_table(relid);
 	pgstat_report_activity(STATE_RUNNING, psprintf("updating the statistics of table \"%s\"",
 												   RelationGetRelationName(rel)));
 	if (replicas_table_is_remote(rel) && is_reachable(relid))
@@ -121,11 +173,13 @@ static bool try_task(Task *task, void *arg, MemoryContext context)
 	{
 		background_begin();
 		task(arg);
+		stop_yielding();
 		background_commit();
 	}
 	PG_CATCH();
 	{
 		HOLD_INTERRUPTS();
+		stop_yielding();
 		is_finished = !is_transient(geterrcode());
 		if (is_finished)
 			EmitErrorReport();
@@ -236,6 +290,7 @@ void nodedb_statistics_main(Oid database, MemoryContext context)
 	List *relids = NIL;
 	ListCell *cell;
 
+	yield_timeout = RegisterTimeout(USER_TIMEOUT, cancel_if_blocking);
 	background_begin();
 	MemoryContextSwitchTo(context);
 	if (is_round)
