@@ -224,6 +224,11 @@ class Deployment:
         with pq.Connection(self.servers[0].dsn()) as connection:
             return connection.execute(sql)
 
+    def connect(self, database=DATABASE):
+        """Connect as the application does."""
+        return pq.Connection("host=%s port=%d dbname=%s user=%s password=%s" % (
+            HOST, self.port, database, ROLE, PASSWORD), REQUEST_SECONDS)
+
     def measure(self, queries):
         """Record invariants. `queries` maps the name of each to a query that returns an integer."""
         for name, sql in queries.items():
