@@ -804,7 +804,7 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(c->row_cx);
 	if (blocks)
-		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("another process is waiting for a lock on the table that is being sharded")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE), errmsg("another process is waiting for a lock on the table that is being sharded")));
 }
 
 void
