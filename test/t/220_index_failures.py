@@ -10,8 +10,8 @@ import threading
 
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
-from scenario import (SECONDS, Session, local, make, metric, rebuild_from_copy, release,
-                      same_schema, stop_applier, stopped, wait_until_blocked)
+from scenario import (SECONDS, SKIP_LOCKS, Session, local, make, metric, rebuild_from_copy,
+                      release, same_schema, stop_applier, stopped, wait_until_blocked)
 
 setup(nodes=3, conf=["nodedb.compare_rate = 1GB", "autovacuum = off"])
 
@@ -392,14 +392,14 @@ KEYED = """
 
 @test
 def maintenance_does_not_wait_for_the_applier(c):
-    """Its locks can block the applier, and its function reads no table."""
+    """Without a cluster lock its locks can block the applier, and its function reads no table."""
     make(c, "CREATE TABLE busy (v text); INSERT INTO busy VALUES ('a')",
          "CREATE FUNCTION steady(text) RETURNS text STABLE LANGUAGE plpgsql"
          " AS 'BEGIN RETURN $1; END'",
          "CREATE FUNCTION wrapper(text) RETURNS text IMMUTABLE LANGUAGE sql"
          " AS 'SELECT public.steady($1)'", "CREATE INDEX ON busy (wrapper(v))")
     c.wait_caught_up()
-    with Session(c, 2, "SET statement_timeout = '%d s'" % SECONDS) as session:
+    with Session(c, 2, "SET statement_timeout = '%d s'" % SECONDS, SKIP_LOCKS) as session:
         stop_applier(c, 2, "apply-read")
         try:
             c.execute(1, "INSERT INTO busy VALUES ('b')")

@@ -409,7 +409,8 @@ static void run_reindex(UtilityCall *call, const ReindexStmt *stmt, bool may_com
 	List *relids = may_commit && may_use_tablespace(stmt) ? list_reindexed(stmt) : NIL;
 	ListCell *cell;
 
-	if (!includes_replicated_table(relids) || (concurrently && lock_partitions_of_others(stmt, relids)))
+	if (!includes_replicated_table(relids) ||
+		(concurrently && lock_partitions_of_others(stmt, relids)))
 	{
 		if (!concurrently)
 			lock_named(stmt->relation, ExclusiveLock, may_maintain);
