@@ -28,11 +28,11 @@ def late_copies(c, node):
 
 
 @contextlib.contextmanager
-def copying(c, name):
+def copying(c, name, source="pattern"):
     """Within the block, node 1 has not finished its copy. The others can finish theirs."""
     stop_applier(c, 1, "database-copied")
     with Session(c, 1) as session:
-        session.start("CREATE DATABASE %s TEMPLATE pattern" % name)
+        session.start("CREATE DATABASE %s TEMPLATE %s" % (name, source))
         stopped(c, 1, "database-copied")
         stop_applier(c, 1, "")
         for i in c:
@@ -84,9 +84,11 @@ def replica_moves_after_the_copy(c):
 def node_copy_is_taken_while_hidden_copies_exist(c):
     for group in (2, 3):  # A node restarts on a copy only if its groups keep their majorities.
         replicas.place(c, group, [1, 2])
-    with copying(c, "rebuilt"):
+    # The receiver inspects its own databases first, so it would wait for a replicated template.
+    with copying(c, "rebuilt", "template0"):
         rebuild_from_copy(c, 3)
     replicas.wait_settled(c)
+    c.execute(3, "CREATE TABLE t AS SELECT generate_series(1, 100) AS id", database="rebuilt")
     check_rows(c, "rebuilt")
 
 
