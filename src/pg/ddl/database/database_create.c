@@ -223,7 +223,7 @@ static Command check_command(ParseState *pstate, CreatedbStmt *stmt, Oid databas
 /* Returns false if something has changed since the checks. */
 static bool reserve_again(const Command *command)
 {
-	ddl_role_relay_reserve();
+	ddl_role_relay_reserve_for((Node *) command->stmt);
 	check_name_is_free(command->stmt->dbname);
 	if (get_role_oid(command->owner_name, false) == command->owner &&
 		get_database_oid(database_template_name(command->stmt), false) == command->template &&
@@ -301,7 +301,7 @@ static Command begin_attempt(ParseState *pstate, const CreatedbStmt *stmt)
 	Command command;
 	Oid database;
 
-	ddl_role_relay_reserve();
+	ddl_role_relay_reserve_for((Node *) stmt);
 	if (!databases_are_supported())
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("not all nodes of the cluster support replicated databases"),

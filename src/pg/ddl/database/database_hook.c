@@ -197,7 +197,7 @@ static bool handle_drop(DropdbStmt *stmt, ProcessUtilityContext context)
 		await_copies(database);
 		clear_sessions(database, stmt);
 	}
-	ddl_role_relay_reserve();
+	ddl_role_relay_reserve_for((Node *) stmt);
 	database = find_marked(stmt->dbname);
 	if (!OidIsValid(database))
 	{
