@@ -8,7 +8,7 @@
  * Invariants:
  * 1. Whatever can refuse a commit or add to its write set precedes session_at_xact(), which proposes
  *    the transaction. That includes the callbacks of libraries that are loaded after nodedb, because
- *    PostgreSQL calls the newest callback first.
+ *    PostgreSQL calls the newest callback first. Those of earlier libraries cannot add to it.
  * 2. Whatever the next transaction in log order must see is published before the turnstile moves,
  *    which happens in an applier's row or in session_at_xact().
  * 3. Only session/foreign.c registers another callback, because it must precede that of a foreign

@@ -221,8 +221,7 @@ def a_new_serial_column_continues_after_its_rows(c):
     equal(c.value(2, "INSERT INTO replicated VALUES (4) RETURNING id"), "4")
 
 
-def connect_with_c_functions(c):
-    """Connect to node 1, and create the functions of direct_calls.c in pg_temp."""
+def build_library(c):
     library = os.path.join(c.servers[1].dir, "direct_calls.so")
     if not os.path.exists(library):
         headers = subprocess.check_output([os.path.join(BIN, "pg_config"), "--includedir-server"],
@@ -230,10 +229,17 @@ def connect_with_c_functions(c):
         source = os.path.join(os.path.dirname(os.path.realpath(__file__)), "direct_calls.c")
         subprocess.run(["gcc", "-shared", "-fPIC", "-I", headers, "-o", library, source],
                        check=True)
-    session = c.connect(1)
+    return library
+
+
+def connect_with_c_functions(c, node=1):
+    """Connect, and create the functions of direct_calls.c in pg_temp."""
+    library = build_library(c)
+    session = c.connect(node)
     for function in ("c_nextval(regclass) RETURNS bigint", "c_lo_create(oid) RETURNS oid",
                      "c_lo_open(oid, int) RETURNS int", "c_advisory_lock(bigint) RETURNS void",
                      "c_notify(text, text) RETURNS void", "c_cancel(int) RETURNS bool",
+                     "c_before_commit(cstring) RETURNS void",
                      "c_lo_put(oid, bigint, bytea) RETURNS void"):
         session.execute(f"CREATE FUNCTION pg_temp.{function} LANGUAGE c AS '{library}'")
     return session
@@ -254,12 +260,14 @@ def notifications_from_c_reach_the_other_nodes(c):
     make(c, "CREATE EXTENSION tcn; CREATE TABLE watched (id int PRIMARY KEY)",
          "CREATE TRIGGER tell AFTER INSERT ON watched FOR EACH ROW"
          " EXECUTE FUNCTION triggered_change_notification('news')")
-    # Node 3 loads the library before nodedb.
+    # Node 3 loads the libraries before nodedb.
     libraries = c.value(3, "SHOW shared_preload_libraries")
-    c.execute(3, "ALTER SYSTEM SET shared_preload_libraries = tcn, " + libraries)
+    c.execute(3, f"ALTER SYSTEM SET shared_preload_libraries = tcn, '{build_library(c)}', "
+              + libraries)
     c.restart(3)
     c.wait_ready()
-    with connect_with_c_functions(c) as late, c.connect(3) as early, c.connect(2) as listener:
+    with (connect_with_c_functions(c) as late, connect_with_c_functions(c, 3) as early,
+          c.connect(2) as listener):
         for sender, row in (late, 1), (early, 2):
             with notifies(sender, listener, f""""watched",I,"id"='{row}'""") as (_, has_arrived):
                 sender.execute("BEGIN; SAVEPOINT s; INSERT INTO watched VALUES (0); ROLLBACK TO s;"
@@ -269,6 +277,11 @@ def notifications_from_c_reach_the_other_nodes(c):
             late.execute("SELECT pg_temp.c_notify('news', 'direct')")
             equal(has_arrived(), True)
         equal(late.value("SELECT pg_temp.c_cancel(pg_backend_pid() + 4194304)"), "f")
+        for statement in "NOTIFY news", "INSERT INTO watched VALUES (3)":
+            call = f"SELECT pg_temp.c_before_commit('{statement}')"
+            fails("0A000", early.execute, call)
+            fails("40003", early.execute, "NOTIFY other;" + call)
+            late.execute(call)
 
 
 @test

@@ -309,7 +309,9 @@ def a_tuple_id_from_another_node_is_refused(c):
     read = "SELECT ctid FROM note WHERE id = %d"
     with Sessions(c) as s:
         t = s.on(2, "CREATE TEMP TABLE kept AS TABLE work")
-        for before in "", "SELECT ctid FROM note ORDER BY id DESC LIMIT 1;":
+        for before in ("", "SELECT ctid, id FROM note;",
+                       "SELECT ctid::text FROM note ORDER BY id DESC LIMIT 1;",
+                       "SELECT ctid FROM note LIMIT 0; SELECT ctid FROM work FOR UPDATE;"):
             for statement in (f"DELETE FROM note WHERE ctid = '{tid}'",
                               f"DELETE FROM note WHERE ctid::text = '{tid}'",
                               f"DELETE FROM note WHERE concat(ctid) = '{tid}'",
@@ -317,14 +319,21 @@ def a_tuple_id_from_another_node_is_refused(c):
                               "DELETE FROM note WHERE ctid IN (TABLE kept)",
                               "WITH d AS (DELETE FROM note WHERE ctid IN (TABLE work)) SELECT 1"):
                 fails("55000", t.run, before + statement)
-        (tid,), = t.run("BEGIN;" + read % 2)
+        fails("55000", t.run, "DO $$BEGIN PERFORM ctid FROM note; END$$;"
+              f" DELETE FROM note WHERE ctid = '{tid}'")
+        c.execute(1, "CREATE MATERIALIZED VIEW shown AS TABLE note; SELECT ctid FROM shown")
+        fails("55000", t.run, f"SELECT FROM shown WHERE ctid = '{tid}'")
+        (listed,), = t.run("BEGIN; SELECT array_agg(ctid) FROM note WHERE id > 2")
+        equal(t.run(f"SELECT sum(id) FROM note WHERE ctid = ANY ('{listed}')"), [("7",)])
+        (tid,), = t.run(read % 2)
+        t.run(read % 1)
         t.run(f"DELETE FROM note WHERE ctid::text = '{tid}'; COMMIT")
         t.run(f"TRUNCATE kept; INSERT INTO kept {read % 3};"
               " DELETE FROM note WHERE ctid IN (TABLE kept)")
         t.run("DO $$DECLARE t tid; BEGIN FOR t IN SELECT ctid FROM note LOOP COMMIT;"
               " UPDATE note SET id = -id WHERE ctid = t; END LOOP; END$$")
     equal(c.execute(1, "SELECT * FROM note ORDER BY id"), [("-4",), ("-1",)])
-    c.execute(1, "DROP TABLE note, work")
+    c.execute(1, "DROP TABLE note, work CASCADE")
 
 
 @test
@@ -369,7 +378,7 @@ def a_change_by_tuple_id_spares_the_identical_rows(c):
          "INSERT INTO twin SELECT 1 FROM generate_series(1, 6)")
     with Sessions(c) as s:
         t = s.on(HERE)
-        tids = t.run("BEGIN; SELECT ctid FROM twin ORDER BY ctid")
+        tids = t.run("BEGIN; SELECT ctid FROM twin ORDER BY ctid FOR UPDATE")
         for change in "DELETE FROM twin", "UPDATE twin SET n = 2", "DELETE FROM twin":
             (tid,) = tids.pop()
             equal(t.run(f"{change} WHERE ctid = '{tid}' RETURNING true"), [("t",)])

@@ -6,7 +6,7 @@
  * constant (tid_flow.h).
  *
  * Invariants:
- * 1. A statement may bring the ctids that its transaction has read (tid_seen.h). A trigger may also
+ * 1. A statement may bring ctids that its transaction has read (tid_seen.h). A trigger may also
  *    bring those of the rows that its transaction has changed.
  * 2. It may bring any other value only if clients have used no other copy (tid_marks.h). This
  *    includes page bounds such as (100,0), and values that are not known at its start.
@@ -52,7 +52,6 @@ typedef struct TidUse
 	List *tables; /* the replicated tables and partitions among these that it reads or writes */
 	List *roots;  /* of those */
 	bool has_remote_table;
-	List *row_nodes; /* the PlanStates that may return a ctid of those tables */
 } TidUse;
 
 static Oid root_of(Oid relid)
@@ -85,28 +84,13 @@ static List *list_named_roots(const PlannedStmt *plan)
 	return roots;
 }
 
-static bool has_tid_column(Node *node, void *context)
+static void add_table(TidUse *use, Oid relid)
 {
-	if (node != NULL && IsA(node, Var))
-		return ((Var *) node)->vartype == TIDOID;
-	return node != NULL && expression_tree_walker(node, has_tid_column, context);
-}
-
-/* Returns false if the plan does not name the table's ctid. */
-static bool add_table(TidUse *use, Oid relid)
-{
-	if (!nodedb_relid_is_distributed(relid) || !list_member_oid(use->named_roots, root_of(relid)))
-		return false;
+	if (!tid_marks_apply_to(relid) || !list_member_oid(use->named_roots, root_of(relid)))
+		return;
 	use->tables = list_append_unique_oid(use->tables, relid);
 	use->roots = list_append_unique_oid(use->roots, root_of(relid));
 	use->has_remote_table |= replicas_group_is_remote(placement_group(relid));
-	return true;
-}
-
-static bool returns_tids(const Plan *plan)
-{
-	return IsA(plan, ModifyTable) &&
-		   has_tid_column((Node *) ((const ModifyTable *) plan)->returningLists, NULL);
 }
 
 static bool scans_heap(const Plan *plan)
@@ -119,10 +103,8 @@ static bool examine_node(PlanState *node, TidUse *use)
 {
 	const Plan *plan = node->plan;
 
-	if (returns_tids(plan) ||
-		(scans_heap(plan) &&
-		 add_table(use, rt_fetch(((const Scan *) plan)->scanrelid, use->range_table)->relid)))
-		use->row_nodes = lappend(use->row_nodes, node);
+	if (scans_heap(plan))
+		add_table(use, rt_fetch(((const Scan *) plan)->scanrelid, use->range_table)->relid);
 	return planstate_tree_walker(node, examine_node, use);
 }
 
@@ -135,7 +117,7 @@ static void add_written_tables(TidUse *use, const PlannedStmt *plan)
 	foreach (result, plan->resultRelations)
 		foreach (cell, find_all_inheritors(rt_fetch(lfirst_int(result), plan->rtable)->relid,
 										   NoLock, NULL))
-			(void) add_table(use, lfirst_oid(cell));
+			add_table(use, lfirst_oid(cell));
 }
 
 /* Invariant 3. The privileges of a plan list every use of a column, also in views and functions. */
@@ -196,11 +178,11 @@ static bool is_changed_row(Oid relid, ItemPointer tid)
 	return is_changed;
 }
 
-static bool is_own_tid(const TidUse *use, ItemPointer tid)
+static bool is_own_tid(const TidUse *use, ItemPointer tid, bool is_from_table)
 {
 	const ListCell *cell;
 
-	if (tid_seen_has_tables(use->roots) && tid_seen_has(tid))
+	if (tid_seen_has(use->roots, tid, is_from_table))
 		return true;
 	if (is_in_trigger() && !tid_is_page_bound(tid))
 		foreach (cell, use->tables)
@@ -210,7 +192,7 @@ static bool is_own_tid(const TidUse *use, ItemPointer tid)
 }
 
 /* (0,0) precedes all rows of every copy. */
-static bool are_own_tids(const TidUse *use, const List *tids)
+static bool are_own_tids(const TidUse *use, const List *tids, bool is_from_table)
 {
 	const ListCell *cell;
 
@@ -219,7 +201,7 @@ static bool are_own_tids(const TidUse *use, const List *tids)
 		ItemPointer tid = lfirst(cell);
 
 		if ((tid->ip_posid != 0 || ItemPointerGetBlockNumberNoCheck(tid) != 0) &&
-			!is_own_tid(use, tid))
+			!is_own_tid(use, tid, is_from_table))
 			return false;
 	}
 	return true;
@@ -239,7 +221,7 @@ static bool has_only_own_tids(const TidUse *use, const Var *column, Snapshot sna
 
 		CHECK_FOR_INTERRUPTS();
 		value.value = slot_getattr(row, column->varattno, &value.isnull);
-		are_own = are_own_tids(use, tid_list_values(value, column->vartype));
+		are_own = are_own_tids(use, tid_list_values(value, column->vartype), true);
 	}
 	table_endscan(scan);
 	ExecDropSingleTupleTableSlot(row);
@@ -251,7 +233,8 @@ static bool brings_only_own_tids(const TidUse *use, const TidFlow *flow, Snapsho
 {
 	const ListCell *cell;
 
-	if (flow->converts || flow->brings_unknown || !are_own_tids(use, flow->known))
+	if (flow->converts || flow->brings_unknown ||
+		!(are_own_tids(use, flow->known, false) || tid_seen_is_list(use->roots, flow->known)))
 		return false;
 	foreach (cell, flow->temporary_columns)
 		if (!has_only_own_tids(use, lfirst(cell), snapshot))
@@ -270,19 +253,13 @@ static bool is_checked(void)
 static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
-	ListCell *cell;
 
 	if (plan->hasReturning || plan->hasModifyingCTE)
 		add_written_tables(use, plan);
 	if (use->tables == NIL)
 		return;
 	tid_marks_set(use->tables);
-	tid_seen_expect(use->roots, use->has_remote_table);
-	if (flow->only_returns)
-		tid_seen_watch_result(query->planstate);
-	else
-		foreach (cell, use->row_nodes)
-			tid_seen_watch_rows(lfirst(cell));
+	tid_seen_watch(query, use->roots, use->has_remote_table, flow->prints);
 }
 
 void read_tids_started(QueryDesc *query)

@@ -56,6 +56,7 @@
 
 static bool rolled_back_idle = false;	/* this block was rolled back under an idle client */
 static bool touched = false;			/* this transaction has announced itself in its slot */
+static bool is_committing = false;	/* the write set is final */
 
 /* ---- checks ---- */
 
@@ -180,9 +181,22 @@ check_member(void)
 			 errhint("Check nodedb.status(), and use another node in the meantime.")));
 }
 
+/* PostgreSQL calls the pre-commit callbacks of earlier libraries after nodedb's. */
+static void
+check_not_committing(void)
+{
+	if (is_committing)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot change replicated data or send a notification after nodedb has begun the commit"),
+				 errdetail("An extension does so in its pre-commit callback, which would affect only this node."),
+				 errhint("List nodedb before that extension in shared_preload_libraries.")));
+}
+
 void
 session_before_utility(void)
 {
+	check_not_committing();
 	check_member();
 	session_announce();
 	session_check_doomed();
@@ -193,7 +207,7 @@ void
 session_before_write(Relation rel)
 {
 	/* The full check once per transaction: a member that stops later makes the commit fail. */
-	if (!touched || pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
+	if (!touched || is_committing || pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
 		session_before_utility();
 	else
 	{
@@ -419,6 +433,7 @@ end_of_transaction(void)
 	}
 	row_locks_forget(true);
 	writeset_reset();
+	is_committing = false;
 	readset_reset();
 	serial_forget();
 }
@@ -437,6 +452,7 @@ session_at_xact(XactEvent event)
 				damage_check_commit();
 			subscription_pre_commit();
 			commit_pre_commit();
+			is_committing = true;
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			if (touched || writeset_has_ops())

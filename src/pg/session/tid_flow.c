@@ -32,7 +32,7 @@
 
 #define FLOW_SHOWS 1
 #define FLOW_CONVERTS 2
-#define FLOW_RETURNS 4	/* in a result column of type tid or tid[]; FLOW_SHOWS is any other way */
+#define FLOW_RETURNS 4	/* it returns or stores a tuple ID unchanged; FLOW_SHOWS is any other way */
 #define FLOW_COMPARES 8 /* it may take a ctid for the identity of a row */
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
@@ -215,14 +215,6 @@ static bool is_result(const TargetEntry *entry, const Examination *exam)
 			(query->commandType != CMD_SELECT && !list_member_ptr(query->returningList, entry)));
 }
 
-static bool is_returned(const TargetEntry *entry, const Examination *exam)
-{
-	const Query *query = linitial(exam->queries);
-
-	return list_length(exam->queries) == 1 &&
-		   (query->commandType == CMD_SELECT || list_member_ptr(query->returningList, entry));
-}
-
 static void examine_entry(TargetEntry *entry, Examination *exam)
 {
 	const Query *query = linitial(exam->queries);
@@ -235,7 +227,7 @@ static void examine_entry(TargetEntry *entry, Examination *exam)
 	exam->is_in_result = is_result(entry, exam);
 	exam->result = exam->is_in_result && !is_key ? (Node *) entry->expr : NULL;
 	if (exam->is_in_result && is_tid((Node *) entry->expr))
-		exam->flags |= is_returned(entry, exam) ? FLOW_RETURNS : FLOW_SHOWS;
+		exam->flags |= FLOW_RETURNS;
 	(void) examine((Node *) entry->expr, exam);
 	exam->is_in_result = false;
 }
@@ -388,10 +380,8 @@ List *tid_list_values(NullableDatum value, Oid type)
 	return tids;
 }
 
-/* tidin() would raise an error for text that the statement may never cast. */
-static bool add_text(TidFlow *flow, const char *text)
+bool tid_parse(const char *text, ItemPointerData *tid)
 {
-	ItemPointer tid = palloc(sizeof(ItemPointerData));
 	char *end;
 	unsigned long block;
 	unsigned long offset;
@@ -404,8 +394,17 @@ static bool add_text(TidFlow *flow, const char *text)
 	offset = strtoul(end + 1, &end, 10);
 	ItemPointerSetBlockNumber(tid, (BlockNumber) block);
 	ItemPointerSetOffsetNumber(tid, (OffsetNumber) offset);
-	flow->known = lappend(flow->known, tid);
 	return *end == ')';
+}
+
+static bool add_text(TidFlow *flow, const char *text)
+{
+	ItemPointer tid = palloc(sizeof(ItemPointerData));
+
+	if (!tid_parse(text, tid))
+		return false;
+	flow->known = lappend(flow->known, tid);
+	return true;
 }
 
 /* Returns false if the value is not known. Many drivers send a tuple ID as text. */
@@ -443,7 +442,7 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	/* Without a result, the ctid is in an inlined function. */
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
-					.only_returns = (flags & FLOW_SHOWS) == 0,
+					.prints = (flags & FLOW_SHOWS) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0};
 	const ListCell *cell;
 

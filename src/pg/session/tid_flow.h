@@ -21,7 +21,7 @@
 typedef struct TidFlow
 {
 	bool shows;				 /* a ctid, or a value computed from it, may outlive the statement */
-	bool only_returns;		 /* ... but only in a result column of type tid or tid[] */
+	bool prints;			 /* that may be a computed value */
 	bool converts;			 /* the statement may compare such a computed value itself */
 	List *known;			 /* the ItemPointers that it is given as constants and parameters */
 	List *temporary_columns; /* further ones: Vars whose varno is the OID of a temporary table */
@@ -43,6 +43,8 @@ extern bool tid_flow_has_parameter(Query *query);
 extern bool tid_is_type(Oid type);
 /* The ItemPointers in a value of such a type. They point into the value. */
 extern List *tid_list_values(NullableDatum value, Oid type);
+/* Returns false unless the text is a tuple ID. Unlike tidin(), this raises no error. */
+extern bool tid_parse(const char *text, ItemPointerData *tid);
 /* Whether no row can have this tuple ID. */
 extern bool tid_is_page_bound(const ItemPointerData *tid);
 

@@ -192,6 +192,22 @@ static void run_deletion(void *marks)
 	session_internal(delete_marks, marks);
 }
 
+/* The client would take an unknown outcome for that of its own transaction. */
+static void call_in_worker(void (*function)(void *marks), Marks *marks, Size size)
+{
+	PG_TRY();
+	{
+		databases_run(MyDatabaseId, function, marks, size);
+	}
+	PG_CATCH();
+	{
+		if (geterrcode() == ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN)
+			(void) errcode(ERRCODE_CANNOT_CONNECT_NOW);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
+}
+
 static void run_worker(void (*function)(void *marks), const List *relids)
 {
 	Size size = offsetof(Marks, items) + list_length(relids) * sizeof(Mark);
@@ -201,7 +217,7 @@ static void run_worker(void (*function)(void *marks), const List *relids)
 	foreach (cell, relids)
 		marks->items[marks->count++] = describe_copy(lfirst_oid(cell));
 	if (marks->count > 0)
-		databases_run(MyDatabaseId, function, marks, size);
+		call_in_worker(function, marks, size);
 	pfree(marks);
 }
 
@@ -217,6 +233,11 @@ static void add_missing_marks(const List *findings)
 }
 
 /* ---- the session ---- */
+
+bool tid_marks_apply_to(Oid relid)
+{
+	return nodedb_relid_is_distributed(relid) || get_rel_relkind(relid) == RELKIND_MATVIEW;
+}
 
 void tid_marks_set(const List *relids)
 {
@@ -234,9 +255,10 @@ static void refuse_remote_tables(const List *relids)
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					 errmsg("a ctid of table \"%s\" may come from another node",
 							get_rel_name(lfirst_oid(cell))),
-					 errdetail("This node does not store the table, so it accepts only the ctids "
-							   "that the same transaction has read."),
-					 errhint("Identify the rows by a key, or use a node that holds the table.")));
+					 errdetail("This node does not store the table, and each of its replicas has "
+							   "its own ctids."),
+					 errhint("Select the ctids FOR UPDATE in the transaction that uses them, "
+							 "identify the rows by a key, or use a node that holds the table.")));
 }
 
 static char *describe_other(const Finding *finding)
@@ -244,7 +266,7 @@ static char *describe_other(const Finding *finding)
 	if (finding->other_node == REMOTE_NODE)
 		return "through a node that does not store it";
 	if (finding->other_node == finding->own.node)
-		return "before this node's copy was replaced";
+		return "before it was rewritten, moved or rebuilt on this node";
 	return psprintf("on node %d", finding->other_node);
 }
 
@@ -264,7 +286,8 @@ static void refuse_other_copies(const List *findings)
 					 errdetail("Each node has its own ctids and pages, and a client has used those "
 							   "of this table %s.",
 							   describe_other(finding)),
-					 errhint("Select each ctid in the transaction that uses it, or identify the "
+					 errhint("Select the ctids FOR UPDATE in the transaction that uses them, or "
+							 "identify the "
 							 "rows by a key. To start over on this node, when no client has kept "
 							 "earlier ctids, call nodedb.reset_ctids(%s).",
 							 quote_literal_cstr(relation_qualified_name(finding->relid)))));
@@ -296,7 +319,7 @@ Datum nodedb_reset_ctids(PG_FUNCTION_ARGS)
 	if (!object_ownercheck(RelationRelationId, table, GetUserId()))
 		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(table));
 	foreach (cell, find_all_inheritors(table, AccessShareLock, NULL))
-		if (nodedb_relid_is_distributed(lfirst_oid(cell)))
+		if (tid_marks_apply_to(lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
 	run_worker(run_deletion, relids);
 	PG_RETURN_VOID();

@@ -22,7 +22,9 @@
 
 #include "nodes/pg_list.h"
 
-/* Mark the copies that this session reads. The tables are replicated, and have rows themselves. */
+/* Whether the relation has rows, and other nodes may have a copy of them. */
+extern bool tid_marks_apply_to(Oid relid);
+/* Mark the copies of such relations that this session reads. */
 extern void tid_marks_set(const List *relids);
 /* Mark them likewise, but raise 55000 unless each is the only marked copy of its table. */
 extern void tid_marks_claim(const List *relids);

@@ -1,5 +1,5 @@
 /*
- * tid_seen.c: keeps the ctids that a transaction has read as one bitmap for each page (tid_seen.h).
+ * tid_seen.c: keeps the ctids that a transaction has read in bitmaps for each page (tid_seen.h).
  */
 #include "tid_seen.h"
 
@@ -10,26 +10,57 @@
 
 #include "access/htup_details.h"
 #include "access/xact.h"
+#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "storage/proc.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
+
+/* By invariants 1 to 3. */
+typedef enum SeenKind
+{
+	SEEN_CHOSEN,
+	SEEN_LISTED,
+	SEEN_IN_SERVER
+} SeenKind;
 
 typedef struct SeenPage
 {
-	BlockNumber block;
+	struct
+	{
+		Oid root;
+		BlockNumber block;
+		SeenKind kind;
+	} key;
 	bits8 offsets[MaxHeapTuplesPerPage / BITS_PER_BYTE + 1];
 } SeenPage;
 
-static MemoryContext seen_context; /* outlives the transaction (invariant 2) */
+/* A plan node whose rows have ctids. It lives as long as its statement. */
+typedef struct Watch
+{
+	dlist_node link;
+	MemoryContextCallback on_end;
+	PlanState *node;
+	const List *roots;
+	SeenKind kind;
+	bool prints;
+	uint64 count;
+} Watch;
+
+static dlist_head watches = DLIST_STATIC_INIT(watches);
+static MemoryContext seen_context; /* outlives the transaction (invariant 5) */
 
 static struct
 {
 	HTAB *pages;
-	List *roots;
 	bool has_remote_table;
 	LocalTransactionId transaction;
 	TimestampTz statement; /* the last one that has used the values */
 	uint64 replica_changes;
+	/* The latest list. If it has one value, that becomes chosen when the next list begins. */
+	uint64 list_length;
+	List *list_roots;
+	ItemPointerData list_first;
 } seen;
 
 static void forget_ended_values(void)
@@ -51,111 +82,190 @@ static void forget_ended_values(void)
 	seen.statement = GetCurrentStatementStartTimestamp();
 }
 
-static void remember_tid(const ItemPointerData *tid)
+static void remember_tid(const List *roots, const ItemPointerData *tid, SeenKind kind)
 {
-	BlockNumber block = ItemPointerGetBlockNumberNoCheck(tid);
-	SeenPage *page;
-	bool found;
+	const ListCell *root;
 
-	if (tid_is_page_bound(tid))
-		return;
 	if (seen.pages == NULL)
-		seen.pages = hash_table_create("nodedb ctids", 16, sizeof(BlockNumber), sizeof(SeenPage),
-									   seen_context);
-	page = hash_search(seen.pages, &block, HASH_ENTER, &found);
-	if (!found)
-		memset(page->offsets, 0, sizeof(page->offsets));
-	page->offsets[tid->ip_posid / BITS_PER_BYTE] |= 1 << (tid->ip_posid % BITS_PER_BYTE);
-}
-
-static TupleTableSlot *run_node(PlanState *node)
-{
-	TupleTableSlot *result;
-
-	if (node->instrument != NULL)
-		InstrStartNode(node->instrument);
-	result = node->ExecProcNodeReal(node);
-	if (node->instrument != NULL)
-		InstrStopNode(node->instrument, TupIsNull(result) ? 0 : 1);
-	return result;
-}
-
-static TupleTableSlot *run_and_remember_result(PlanState *node)
-{
-	TupleTableSlot *result = run_node(node);
-	const ListCell *entry;
-	ListCell *cell;
-
-	if (TupIsNull(result))
-		return result;
-	foreach (entry, node->plan->targetlist)
+		seen.pages = hash_table_create("nodedb ctids", 16, offsetof(SeenPage, offsets),
+									   sizeof(SeenPage), seen_context);
+	foreach (root, roots)
 	{
-		const TargetEntry *column = lfirst(entry);
-		Oid type = TupleDescAttr(result->tts_tupleDescriptor, column->resno - 1)->atttypid;
-		NullableDatum value;
-		List *tids;
+		SeenPage empty = {.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), kind}};
+		bool found;
+		SeenPage *page = hash_search(seen.pages, &empty.key, HASH_ENTER, &found);
 
-		if (column->resjunk || !tid_is_type(type))
-			continue;
-		value.value = slot_getattr(result, column->resno, &value.isnull);
-		tids = tid_list_values(value, type);
-		foreach (cell, tids)
-			remember_tid(lfirst(cell));
-		list_free(tids);
+		if (!found)
+			*page = empty;
+		page->offsets[tid->ip_posid / BITS_PER_BYTE] |= 1 << (tid->ip_posid % BITS_PER_BYTE);
 	}
-	return result;
 }
 
-static TupleTableSlot *run_and_remember_row(PlanState *node)
+static bool is_remembered(const List *roots, const ItemPointerData *tid, SeenKind kind)
 {
-	TupleTableSlot *result = run_node(node);
-	const TupleTableSlot *row;
-
-	if (TupIsNull(result))
-		return result;
-	row = IsA(node, ModifyTableState) ? node->ps_ExprContext->ecxt_scantuple
-									  : ((ScanState *) node)->ss_ScanTupleSlot;
-	/* DELETE has cleared the slot. */
-	if (!TupIsNull(row))
-		remember_tid(&row->tts_tid);
-	return result;
-}
-
-void tid_seen_expect(const List *roots, bool has_remote_table)
-{
-	MemoryContext caller;
-
-	forget_ended_values();
-	caller = MemoryContextSwitchTo(seen_context);
-	seen.roots = list_concat_unique_oid(seen.roots, roots);
-	MemoryContextSwitchTo(caller);
-	seen.has_remote_table |= has_remote_table;
-}
-
-void tid_seen_watch_result(PlanState *node)
-{
-	node->ExecProcNode = run_and_remember_result;
-}
-
-void tid_seen_watch_rows(PlanState *node)
-{
-	node->ExecProcNode = run_and_remember_row;
-}
-
-bool tid_seen_has_tables(const List *roots)
-{
-	forget_ended_values();
-	return list_difference_oid(roots, seen.roots) == NIL;
-}
-
-bool tid_seen_has(const ItemPointerData *tid)
-{
-	BlockNumber block = ItemPointerGetBlockNumberNoCheck(tid);
-	const SeenPage *page;
+	const ListCell *root;
 
 	if (seen.pages == NULL || tid_is_page_bound(tid))
 		return false;
-	page = hash_search(seen.pages, &block, HASH_FIND, NULL);
-	return page != NULL &&
-		   (page->offsets[tid->ip_posid / BITS_PER_BYTE] & 1 << (tid->ip_posid % BITS_PER_BYTE));
+	foreach (root, roots)
+	{
+		SeenPage wanted = {.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), kind}};
+		const SeenPage *page = hash_search(seen.pages, &wanted.key, HASH_FIND, NULL);
+
+		if (page != NULL &&
+			(page->offsets[tid->ip_posid / BITS_PER_BYTE] & 1 << (tid->ip_posid % BITS_PER_BYTE)))
+			return true;
+	}
+	return false;
+}
+
+static void choose_only_value(void)
+{
+	if (seen.list_length == 1)
+		remember_tid(seen.list_roots, &seen.list_first, SEEN_CHOSEN);
+}
+
+/* The protocol's messages with parameters have an error context, but so does every function. */
+static bool is_in_function(void)
+{
+	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
+		 context = context->previous)
+		if (context->callback != ParamsErrorCallback)
+			return true;
+	return false;
+}
+
+/* ---- watching a statement ---- */
+
+static void note_tid(Watch *watch, const ItemPointerData *tid)
+{
+	MemoryContext caller;
+
+	if (tid_is_page_bound(tid))
+		return;
+	remember_tid(watch->roots, tid, watch->kind);
+	if (watch->kind != SEEN_LISTED)
+		return;
+	if (++watch->count == 1)
+	{
+		choose_only_value();
+		caller = MemoryContextSwitchTo(seen_context);
+		list_free(seen.list_roots);
+		seen.list_roots = list_copy(watch->roots);
+		MemoryContextSwitchTo(caller);
+		seen.list_first = *tid;
+	}
+	seen.list_length = watch->count;
+}
+
+static void note_column(Watch *watch, TupleTableSlot *row, AttrNumber column)
+{
+	Oid type = TupleDescAttr(row->tts_tupleDescriptor, column - 1)->atttypid;
+	NullableDatum value;
+	ItemPointerData printed;
+	const ListCell *cell;
+
+	value.value = slot_getattr(row, column, &value.isnull);
+	if (tid_is_type(type))
+		foreach (cell, tid_list_values(value, type))
+			note_tid(watch, lfirst(cell));
+	else if (watch->prints && !value.isnull && (type == TEXTOID || type == VARCHAROID) &&
+			 tid_parse(TextDatumGetCString(value.value), &printed))
+		note_tid(watch, &printed);
+}
+
+static void note_row(Watch *watch, TupleTableSlot *row)
+{
+	MemoryContext caller = MemoryContextSwitchTo(GetPerTupleMemoryContext(watch->node->state));
+	const ListCell *cell;
+
+	foreach (cell, watch->node->plan->targetlist)
+		if (!lfirst_node(TargetEntry, cell)->resjunk)
+			note_column(watch, row, lfirst_node(TargetEntry, cell)->resno);
+	MemoryContextSwitchTo(caller);
+}
+
+static TupleTableSlot *run_and_note_row(PlanState *node)
+{
+	TupleTableSlot *row;
+	dlist_iter each;
+
+	if (node->instrument != NULL)
+		InstrStartNode(node->instrument);
+	row = node->ExecProcNodeReal(node);
+	if (node->instrument != NULL)
+		InstrStopNode(node->instrument, TupIsNull(row) ? 0 : 1);
+	dlist_foreach (each, &watches)
+	{
+		Watch *watch = dlist_container(Watch, link, each.cur);
+
+		if (watch->node == node && !TupIsNull(row))
+			note_row(watch, row);
+	}
+	return row;
+}
+
+static void end_watch(void *watch)
+{
+	dlist_delete(&((Watch *) watch)->link);
+}
+
+static bool locks_rows(const PlannedStmt *plan)
+{
+	const ListCell *cell;
+
+	foreach (cell, plan->rowMarks)
+		if (lfirst_node(PlanRowMark, cell)->strength != LCS_NONE)
+			return true;
+	return false;
+}
+
+static SeenKind kind_of_values(const QueryDesc *query)
+{
+	if (query->plannedstmt->hasReturning || locks_rows(query->plannedstmt))
+		return SEEN_CHOSEN;
+	if (query->operation != CMD_SELECT || is_in_function() ||
+		(query->dest != NULL && query->dest->mydest == DestIntoRel))
+		return SEEN_IN_SERVER;
+	return SEEN_LISTED;
+}
+
+void tid_seen_watch(QueryDesc *query, const List *roots, bool has_remote_table, bool prints)
+{
+	bool stores = IsA(query->planstate, ModifyTableState) && !query->plannedstmt->hasReturning;
+	MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
+	Watch *watch = palloc(sizeof(Watch));
+
+	*watch = (Watch){.on_end = {end_watch, watch},
+					 .node = stores ? outerPlanState(query->planstate) : query->planstate,
+					 .roots = list_copy(roots),
+					 .kind = kind_of_values(query),
+					 .prints = prints};
+	MemoryContextSwitchTo(caller);
+	dlist_push_head(&watches, &watch->link);
+	MemoryContextRegisterResetCallback(query->estate->es_query_cxt, &watch->on_end);
+	watch->node->ExecProcNode = run_and_note_row;
+	forget_ended_values();
+	seen.has_remote_table |= has_remote_table;
+}
+
+/* ---- questions ---- */
+
+bool tid_seen_has(const List *roots, const ItemPointerData *tid, bool is_from_table)
+{
+	forget_ended_values();
+	choose_only_value();
+	return is_remembered(roots, tid, SEEN_CHOSEN) ||
+		   ((is_from_table || is_in_function()) && is_remembered(roots, tid, SEEN_IN_SERVER));
+}
+
+bool tid_seen_is_list(const List *roots, const List *tids)
+{
+	const ListCell *cell;
+
+	forget_ended_values();
+	foreach (cell, tids)
+		if (!is_remembered(roots, lfirst(cell), SEEN_LISTED))
+			return false;
+	return list_length(tids) == seen.list_length;
 }

@@ -1,12 +1,18 @@
 /*
  * tid_seen.h: remembers the ctids that the current transaction has read.
  *
- * Such a value names the row that the transaction found under it, whichever node it runs on.
+ * A value from another node can equal one of them. That takes a coincidence if the transaction has
+ * read the ctid of a chosen row, but is the rule if it has listed a table for its client, who may
+ * still have an earlier list.
  *
  * Invariants:
- * 1. The values are forgotten when the transaction ends, or when a replica arrives on this node or
+ * 1. Any statement may bring the ctid of a row that was locked, changed or returned alone.
+ * 2. The other ctids of a client's list may be brought only all together.
+ * 3. Those that a function has read, or that a statement has stored, may be brought by a function or
+ *    from a temporary table.
+ * 4. The values are forgotten when the transaction ends, or when a replica arrives on this node or
  *    leaves it. Within a transaction, a remote table keeps its replica (remote/remote.h).
- * 2. A procedure that commits keeps the values of local tables until its statement ends, because no
+ * 5. A procedure that commits keeps the values of local tables until its statement ends, because no
  *    pool can hand the session to another client meanwhile.
  */
 #ifndef NODEDB_SESSION_TID_SEEN_H
@@ -14,18 +20,17 @@
 
 #include "postgres.h"
 
-#include "nodes/execnodes.h"
+#include "executor/execdesc.h"
 
-/* Call this before a statement reads the ctids of these tables, which are named by their roots. */
-extern void tid_seen_expect(const List *roots, bool has_remote_table);
-/* Remember the values of the types tid and tid[] in each row that this node returns. */
-extern void tid_seen_watch_result(PlanState *node);
-/* Remember the ctid of each row that this scan returns, or that this ModifyTable node reports. */
-extern void tid_seen_watch_rows(PlanState *node);
+/*
+ * Remember the ctids that a started statement returns or stores. They belong to the tables with
+ * these roots. With `prints`, values of type text can be ctids too.
+ */
+extern void tid_seen_watch(QueryDesc *query, const List *roots, bool has_remote_table, bool prints);
 
-/* Whether the transaction has read ctids of all these tables. */
-extern bool tid_seen_has_tables(const List *roots);
-/* Whether it has read this value. Ask tid_seen_has_tables() first. */
-extern bool tid_seen_has(const ItemPointerData *tid);
+/* Whether the current statement may bring this value for one of the tables. */
+extern bool tid_seen_has(const List *roots, const ItemPointerData *tid, bool is_from_table);
+/* Whether these ItemPointers are the client's latest list (invariant 2). */
+extern bool tid_seen_is_list(const List *roots, const List *tids);
 
 #endif
