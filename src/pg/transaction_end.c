@@ -43,6 +43,7 @@ static void at_xact(XactEvent event, void *arg)
 	drain_exit_at_xact(event);		  /* notes that the session is between two transactions */
 	role_relay_at_xact(event);		  /* commits changes of roles through the home database */
 	database_cleanup_at_xact(event);  /* starts the worker that drops hidden databases */
+	confined_at_xact(event);		  /* adds the keys of the names that were created */
 	gather_at_xact(event);			  /* drops the remote rows that a schema change has gathered */
 	index_concurrent_at_xact(event);  /* has a concurrent index build started */
 	shards_at_xact(event);			  /* lets the shard builder continue */

@@ -23,6 +23,7 @@ extern void catalog_guard_at_xact(XactEvent event);
 extern void database_cleanup_at_xact(XactEvent event);
 extern void direct_heap_at_xact(XactEvent event);
 extern void drain_exit_at_xact(XactEvent event);
+extern void confined_at_xact(XactEvent event);
 extern void gather_at_xact(XactEvent event);
 extern void index_concurrent_at_xact(XactEvent event);
 extern void largeobject_at_xact(XactEvent event);

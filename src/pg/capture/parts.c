@@ -72,7 +72,7 @@ static void place_key(const Groups *g, TxnPart *parts, uint32 n_parts, const Wri
 	bool		utility = writeset_has_utility();
 	int32		own = key->group == 0 || key->group > g->n ? -1 : g->part[key->group];
 
-	if ((key->row || key->value) && !key->reference)
+	if ((key->row || key->value || (own >= 0 && key->mode < KEY_REL_ACCESS_SHARE)) && !key->reference)
 	{
 		put(&parts[own], parts[own].keys, &parts[own].n_keys, key->hash, key->mode);
 		return;

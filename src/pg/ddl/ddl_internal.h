@@ -19,7 +19,9 @@ typedef struct DdlCommand
 {
 	Node	   *stmt;
 	const char *source;			/* query string that holds it */
+	const struct UtilityCall *call;	/* that runs it */
 	bool		fresh;			/* the catalogs are as new as the reservation */
+	bool		confined;		/* it runs without the schema lock (confined.h) */
 
 	/* classify.c */
 	DdlScope	scope;

@@ -18,6 +18,7 @@
 #include "ddl.h"
 #include "bounds.h"
 #include "branches.h"
+#include "confined.h"
 #include "ddl/database/database_hook.h"
 #include "ddl_internal.h"
 #include "extension_script.h"
@@ -242,7 +243,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	script_describe(c);
 	ddl_roles_check(c->stmt);
 	ddl_settings_check(c->stmt);
-	ddl_add_schema_keys(c->stmt);
+	ddl_add_schema_keys(c->confined ? NULL : c->stmt);
 	if (ddl_places(c->stmt))
 		parts_add_placement_key(KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
@@ -271,6 +272,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);
+	confined_note_command(c);
 	index_digest_record(c);
 	if (IsA(c->stmt, ReindexStmt))
 		index_outdated_clear((ReindexStmt *) c->stmt);
@@ -486,6 +488,7 @@ run_schema_command(void *arg)
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;
+	c->call = call;
 	/*
 	 * A table lock can assign a transaction id, after which a SERIALIZABLE snapshot cannot be
 	 * exchanged. And while the command runs, remote tables are empty, so a snapshot would omit them.

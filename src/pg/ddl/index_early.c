@@ -12,23 +12,24 @@
 #include "access/relation.h"
 #include "capture/parts.h"
 #include "catalog/pg_class.h"
+#include "state/replica/replicas.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "utils/rel.h"
 
-/* A smaller table is indexed in about the time that it takes to start a bulk applier. */
-#define TABLE_BYTES_MIN ((uint64) 4 << 20)
-
-static uint64 table_bytes(Oid relid)
+/* Returns `unknown` if the table is locked or remote. */
+static uint64 table_bytes(Oid relid, uint64 unknown)
 {
 	Relation rel;
 	uint64 bytes = 0;
 
 	/* The estimate is not worth a wait that the command itself might not have. */
 	if (!ConditionalLockRelationOid(relid, AccessShareLock))
-		return 0;
+		return unknown;
 	rel = try_relation_open(relid, NoLock);
-	if (rel != NULL && RELKIND_HAS_STORAGE(rel->rd_rel->relkind))
+	if (rel != NULL && nodedb_relid_is_distributed(relid) && replicas_table_is_remote(rel))
+		bytes = unknown;
+	else if (rel != NULL && RELKIND_HAS_STORAGE(rel->rd_rel->relkind))
 		bytes = (uint64) RelationGetNumberOfBlocks(rel) * BLCKSZ;
 	if (rel != NULL)
 		relation_close(rel, NoLock);
@@ -36,15 +37,18 @@ static uint64 table_bytes(Oid relid)
 	return bytes;
 }
 
+bool ddl_tables_may_have_bytes(const DdlCommand *c, uint64 bytes)
+{
+	uint64 sum = 0;
+
+	for (int i = 0; sum < bytes && i < list_length(c->relations); i++)
+		sum += table_bytes(list_nth_oid(c->relations, i), bytes);
+	return sum >= bytes;
+}
+
 bool ddl_is_long_index_build(const DdlCommand *c)
 {
-	uint64 bytes = 0;
-	ListCell *cell;
-
 	/* The last step of CREATE INDEX CONCURRENTLY adopts an index that the nodes already have. */
-	if (!IsA(c->stmt, IndexStmt) || OidIsValid(c->adopted) || parts_groups() > 1)
-		return false;
-	foreach (cell, c->relations)
-		bytes += table_bytes(lfirst_oid(cell));
-	return bytes >= TABLE_BYTES_MIN;
+	return IsA(c->stmt, IndexStmt) && !OidIsValid(c->adopted) && parts_groups() == 1 &&
+		   ddl_tables_may_have_bytes(c, DDL_LARGE_TABLE_BYTES);
 }

@@ -134,7 +134,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 
 	ddl_wait_for_earlier(c->stmt, relids);
 	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LINE_FIELD4);
-	if (!ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
+	if (c->confined || !ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
 		return true;
 	CurrentResourceOwner = CurTransactionResourceOwner;
 	PG_TRY();

@@ -18,6 +18,7 @@
  *    then. They may come from a client that has one of those migrations open.
  */
 #include "reserve.h"
+#include "confined.h"
 #include "ddl.h"
 #include "queue.h"
 #include "schema_keys.h"
@@ -313,19 +314,19 @@ void ddl_reserve_cluster(void)
 	ddl_reserve_keys(schema_keys_of_cluster());
 }
 
-static List *missing_schema_keys(Node *stmt)
+static List *missing_schema_keys(const DdlCommand *c)
 {
-	return not_reserved(schema_keys_of_command(stmt));
+	return not_reserved(confined_keys(c));
 }
 
-static void reserve_for(Node *stmt)
+static void reserve_for(DdlCommand *c)
 {
 	List *keys;
 
 	session_before_utility();
-	while ((keys = missing_schema_keys(stmt)) != NIL)
+	while ((keys = missing_schema_keys(c)) != NIL)
 	{
-		ddl_queue(&(DdlCommand){.stmt = stmt}, NIL);
+		ddl_queue(c, NIL);
 		ddl_reserve_keys(keys);
 		AcceptInvalidationMessages();
 	}
@@ -333,12 +334,12 @@ static void reserve_for(Node *stmt)
 
 void ddl_reserve_schema(void)
 {
-	reserve_for(NULL);
+	reserve_for(&(DdlCommand){0});
 }
 
 void ddl_reserve_statement(Node *stmt)
 {
-	reserve_for(stmt);
+	reserve_for(&(DdlCommand){.stmt = stmt});
 	ddl_add_schema_keys(stmt);
 }
 
@@ -382,7 +383,8 @@ static bool lock_and_try_to_reserve(void *arg)
 	uint32 n;
 
 	(void) ddl_lock_relations(c);
-	keys = missing_keys(c, missing_schema_keys(c->stmt), &n, &relids);
+	confined_decide(c); /* the tables may have been filled during the wait */
+	keys = missing_keys(c, missing_schema_keys(c), &n, &relids);
 	return ddl_try_queue(c, relids) && reserve_keys(keys, n, RESERVE_NO_WAIT);
 }
 
@@ -416,11 +418,13 @@ static bool acquire_missing(DdlCommand *c)
 			read_know_schema();
 		return !c->fresh;
 	}
-	schema_keys = missing_schema_keys(c->stmt);
+	confined_decide(c);
+	confined_await_conflicts(c);
+	schema_keys = missing_schema_keys(c);
 	if (schema_keys != NIL && ddl_locks_relations(c))
 	{
 		if (!subtransaction_keep_if(lock_and_try_to_reserve, c))
-			reserve_for(c->stmt);
+			reserve_for(c);
 		return true;
 	}
 	if (ddl_lock_relations(c))
