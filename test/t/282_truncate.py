@@ -167,6 +167,26 @@ def only_users_of_the_relations_wait(c):
 
 
 @test
+def a_schema_change_gives_up_its_reservation_for_a_truncate(c):
+    """The TRUNCATE gets its locks after the COMMENT has found the table free."""
+    names = ["raced%d" % i for i in range(9)]
+    make(c, ";".join("CREATE TABLE %s (id int)" % name for name in names))
+    for tables in names[0], ", ".join(names):
+        with Session(c, 1) as holder, Session(c, 2, "SET nodedb.stop_at = 'reserved'") as other:
+            other.start("COMMENT ON TABLE raced0 IS 'late'")
+            stopped(c, 2, "reserved", other.pid)
+            holder.execute("BEGIN; TRUNCATE %s; INSERT INTO raced0 VALUES (1)" % tables)
+            holder.start("COMMIT")
+            poll("the commit to wait for the reservation", lambda: local(
+                c, 1, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event = 'object'",
+                holder.pid), SECONDS)
+            poll("the end of the COMMENT",
+                 lambda: release(c, 2, "reserved") < 0 or not other.busy(), SECONDS)
+            equal((holder.end(), other.end()), ("ok", "ok"))
+    same_rows(c, "TABLE raced0", [("1",)])
+
+
+@test
 def an_older_snapshot_sees_the_refreshed_rows(c):
     make(c, "CREATE MATERIALIZED VIEW drawn AS SELECT random() FROM generate_series(1, 3)")
     with Session(c, 2) as reader:

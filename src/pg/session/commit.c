@@ -982,10 +982,12 @@ static bool
 may_propose_again(const TxnPart *parts, uint32 n)
 {
 	NodedbSlot *slot = nodedb_my_slot();
+	/* A prepared TRUNCATE has no reservation. */
+	bool		changes_schema = writeset_has_utility() && (!writeset_has_emptied() || tx.reserve_level > 0);
 
 	if (slot->verdict.kind == VERDICT_ABORT_CONFLICT && commit_remote_base_is_final(slot->verdict_group))
 		return false;
-	return !slot->lost_early && tx.told_groups == 0 && !writeset_has_utility() && !reference_needs_reservations() && commit_tables_refused(parts, n, &slot->verdict);
+	return !slot->lost_early && tx.told_groups == 0 && !changes_schema && !reference_needs_reservations() && commit_tables_refused(parts, n, &slot->verdict);
 }
 
 static SlotState
