@@ -273,6 +273,74 @@ def another_database_is_prepared_too(c):
     c.execute(1, "DROP DATABASE shop")
 
 
+def bulk_appliers(c, node):
+    return set(c.execute(node, "SELECT datname, pid FROM pg_stat_activity"
+                         " WHERE backend_type = 'nodedb bulk applier'"))
+
+
+@test
+def databases_are_prepared_at_once_and_keep_their_processes(c):
+    names = ("east", "west")
+    for name in names:
+        c.execute(1, "CREATE DATABASE " + name)
+    with held_function(c, 2) as holder, Session(c, 1) as session:
+        session.start("COMMENT ON FUNCTION step IS 'slow'")
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        for origin, name in zip((1, 3), names):
+            c.execute(origin, "CREATE TABLE passes ()", database=name)
+        equal(session.busy(), True)
+        holder.execute("ROLLBACK")
+        equal(session.end(), "ok")
+    before = bulk_appliers(c, 2)
+    for name in (*names, None) * 2:
+        await_rollback(c, 2)
+        c.execute(1, "COMMENT ON SCHEMA public IS 'in turn'", database=name)
+    # On a busy machine, a process may exit as idle or be too slow to be reused.
+    equal(len(bulk_appliers(c, 2) - before) < 2, True, bulk_appliers(c, 2))
+    for name in names:
+        c.execute(1, "DROP DATABASE " + name)
+
+
+@contextlib.contextmanager
+def open_preparations(c, count):
+    """So many transactions of node 1 keep a bulk applier on the other nodes."""
+    with contextlib.ExitStack() as stack:
+        sessions = [stack.enter_context(Session(c, 1, "SET nodedb.stop_at = 'before-propose'"))
+                    for _ in range(count)]
+        for i, session in enumerate(sessions):
+            session.start("CREATE ROLE open_%d" % i)
+            stopped(c, 1, "before-propose", session.pid)
+        yield
+        release(c, 1, "before-propose")
+        equal([session.end() for session in sessions], ["ok"] * count)
+    c.execute(1, "DROP ROLE " + ", ".join("open_%d" % i for i in range(count)))
+
+
+@long_test
+def a_schema_change_waits_for_a_bulk_applier(c):
+    """One database gets 12 of the 16, and the wait may exceed nodedb.commit_timeout."""
+    c.execute(1, "CREATE DATABASE north")
+    log_start = len(c.log(2))
+    with Session(c, 1, "SET nodedb.commit_timeout = 900") as session:
+        with open_preparations(c, 12):
+            session.start("CREATE TABLE queued ()")
+            poll("the wait", lambda: "is waiting for a bulk applier" in c.log(2)[log_start:])
+            c.execute(1, "CREATE TABLE passes ()", database="north")
+            equal(session.busy(), True)
+        equal(session.end(), "ok")
+    c.execute(1, "DROP DATABASE north")
+
+
+@long_test
+def a_blocked_preparation_gives_its_bulk_applier_to_the_blocker(c):
+    with open_preparations(c, 11), held_function(c, 2) as holder, Session(c, 1) as session:
+        session.start("CREATE TABLE older (); COMMENT ON FUNCTION step IS 'older'")
+        await_bulk_applier(c, 2, "wait_event_type = 'Lock'")
+        holder.execute("SET nodedb.replicate_ddl = on; CREATE ROLE younger")
+        equal([holder.start("COMMIT").end(), session.end()], ["ok", "ok"])
+    equal(exists(c, "older"), [True] * 3)
+
+
 @test
 def a_node_that_is_behind_is_left_out_while_a_majority_remains(c):
     with Session(c, 1, "SET nodedb.commit_timeout = 1000", "SET nodedb.schema_wait = 0") as session:

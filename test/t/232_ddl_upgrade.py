@@ -64,6 +64,18 @@ def old_nodes_apply_the_commands_that_are_new(c):
 
 
 @test
+def all_databases_share_one_schema_lock(c):
+    if c.servers[1].programs != released.BIN:
+        upgrade(c, 1)
+    make(c, "CREATE DATABASE second")
+    for holder, waiter in ((1, 2), (2, 1)):
+        with c.connect(holder) as migration, c.connect(waiter, database="second") as other:
+            migration.execute("BEGIN; CREATE TABLE held (id int)")
+            fails("55P03", other.execute, "SET lock_timeout = 200; CREATE TABLE waits (id int)")
+            migration.execute("ROLLBACK")
+
+
+@test
 def the_script_succeeds_after_the_upgrade(c):
     upgrade(c, 2)
     upgrade(c, 3)

@@ -60,12 +60,23 @@ def runs_beside(c, command, slow_node, undo):
     c.execute(1, undo)
 
 
+def await_reservation(c, session, node):
+    """A node publishes its reservations periodically, and a new name waits only for those."""
+    index = poll("the reservation", lambda: local(
+        c, session.node, "SELECT max(asked_at) FROM nodedb.reservations"
+        " WHERE pid = $1 AND group_id = 1", session.pid), SECONDS, 0.02)
+    poll("the reservation on node %d" % node, lambda: local(
+        c, node, "SELECT max(asked_at) FROM nodedb.reservations"
+        " WHERE asked_at = $1 AND group_id = 1", index), SECONDS, 0.02)
+
+
 def waits_for_build(c, command, outcome="ok", settings=()):
     """The command is the second schema change of its transaction, which has the schema lock."""
     with Session(c, 1, *settings) as build, Session(c, 2) as change:
         with closed_gate(c, 1):
             build.start(BUILD)
             await_gate(c, 1)
+            await_reservation(c, build, 2)
             change.start("COMMENT ON TABLE other IS 'first'; " + command)
             wait_until_blocked(c, change, build)
         equal((build.end(), change.end()), ("ok", outcome), command)

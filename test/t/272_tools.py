@@ -165,6 +165,23 @@ def concurrent_build_fails_as_on_a_local_table(c):
 
 
 @long_test
+def failed_concurrent_build_never_looks_valid(c):
+    valid = "SELECT count(*) FROM pg_index WHERE indrelid = 'late'::regclass AND indisvalid"
+    c.execute(1, f"CREATE TABLE late AS {ROWS}")
+    for blocked, limit in (1, "statement_timeout"), (2, "lock_timeout"):
+        with c.connect(blocked) as writer, c.connect(1, 60) as session:
+            writer.execute("BEGIN; INSERT INTO late VALUES (0)")
+            session.execute(f"SET {limit} = '2s'")
+            fails(("55P03", "57014"), session.execute,
+                  "CREATE UNIQUE INDEX CONCURRENTLY ON late (id)")
+            session.execute("RESET ALL")
+            equal(session.value(valid), "0")
+            writer.execute("ROLLBACK")
+            while writer.value("SELECT count(*) FROM nodedb.index_builds") != "0":
+                equal(writer.value(valid), "0")
+
+
+@long_test
 def analyze_waits_for_no_node(c):
     c.execute(1, "CREATE DATABASE doomed")
     c.execute(1, f"CREATE TABLE gone AS {ROWS}", database="doomed")

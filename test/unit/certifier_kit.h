@@ -27,6 +27,7 @@ typedef struct KitEntry
 	uint64_t	decision;
 	bool		waits;			/* RESERVE: it has a body */
 	uint64_t	age;
+	bool		waits_as_owner;
 } KitEntry;
 
 /* Encode, decode, certify. Sorts the entry's keys. Only the certifier's own allocations are counted and fail (nomem_kit.h). */

@@ -554,6 +554,74 @@ static void checkpoint_of_an_older_version(void **state)
 }
 
 /* The body of a RESERVE: an age that cannot be is no age, and no leave to wait. */
+static VerdictKind reserve_more(Certifier *c, uint64_t index, TxnId id, uint64_t a, uint64_t b)
+{
+	KitEntry	e = keys(id, index, a, b);
+
+	e.flags = (uint16_t) index;
+	e.waits_as_owner = true;
+	return give(c, index, e).kind;
+}
+
+static Certifier *through_checkpoint(Certifier *c)
+{
+	Certifier  *restored;
+	NdBuf		buf;
+
+	nd_buf_init(&buf);
+	assert_int_equal(certifier_save(c, &buf), ND_OK);
+	assert_int_equal(certifier_restore(buf.data, buf.len, &restored), ND_OK);
+	certifier_destroy(c);
+	nd_buf_free(&buf);
+	return restored;
+}
+
+/* The owner waits at its own place: behind waiter 2, and before waiter 4, which also wants a key that it owns. */
+static void owner_waits_at_its_place(void **state)
+{
+	(void) state;
+	for (int restores = 0; restores <= 1; restores++)
+	{
+		Certifier  *c = create();
+
+		reserve(c, 1, ID(1, 1), 5, 0);
+		assert_int_equal(reserve(c, 2, ID(2, 2), 5, 0), VERDICT_QUEUED);
+		reserve(c, 3, ID(3, 3), 6, 0);
+		assert_int_equal(reserve(c, 4, ID(1, 4), 5, 6), VERDICT_QUEUED);
+		assert_int_equal(reserve_more(c, 5, ID(3, 3), 5, 6), VERDICT_QUEUED);
+		c = restores ? through_checkpoint(c) : c;
+		assert_int_equal(txn(c, 6, ID(2, 9), 6), VERDICT_ABORT_RESERVED);
+		cancel(c, 7, ID(1, 1));
+		assert_true(granted(c, 2, 0));
+		cancel(c, 8, ID(2, 2));
+		assert_true(granted(c, 3, 0));
+		c = restores ? through_checkpoint(c) : c;
+		assert_int_equal(txn(c, 9, ID(2, 10), 5), VERDICT_ABORT_RESERVED);
+		assert_int_equal(txn(c, 10, ID(3, 3), 5), VERDICT_COMMIT);
+		assert_true(granted(c, 4, 0));
+		assert_int_equal(waiting(c), 0);
+		certifier_destroy(c);
+	}
+}
+
+/* The certifier leaves the cycle to its host, which ends one owner. */
+static void owners_wait_for_each_other(void **state)
+{
+	Certifier  *c = create();
+
+	(void) state;
+	reserve(c, 1, ID(1, 1), 5, 0);
+	reserve(c, 2, ID(2, 2), 6, 0);
+	assert_int_equal(reserve_more(c, 3, ID(2, 2), 5, 0), VERDICT_QUEUED);
+	assert_int_equal(reserve_more(c, 4, ID(1, 1), 6, 0), VERDICT_QUEUED);
+	assert_int_equal(reserve(c, 5, ID(3, 3), 5, 6), VERDICT_QUEUED);
+	cancel(c, 6, ID(1, 1));
+	assert_true(granted(c, 2, 0));
+	cancel(c, 7, ID(2, 2));
+	assert_true(granted(c, 3, 0));
+	certifier_destroy(c);
+}
+
 static void odd_bodies(void **state)
 {
 	static const struct
@@ -588,6 +656,8 @@ int main(void)
 		cmocka_unit_test(behind_a_marker),
 		cmocka_unit_test(owner_asks_for_more),
 		cmocka_unit_test(passed_by_an_earlier_owner),
+		cmocka_unit_test(owner_waits_at_its_place),
+		cmocka_unit_test(owners_wait_for_each_other),
 		cmocka_unit_test(asks_again),
 		cmocka_unit_test(without_a_body_it_never_waits),
 		cmocka_unit_test(waiting_ends),

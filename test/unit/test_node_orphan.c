@@ -8,7 +8,7 @@
 #define RESERVED_KEY 77
 
 /* Three nodes in their second life, so that all have announced themselves. */
-static Kit *cluster(uint32_t orphan_ticks)
+static Kit *cluster_with(uint32_t orphan_ticks, uint32_t contested_ticks)
 {
 	Kit		   *k = kit_cluster(3, 2);
 
@@ -16,12 +16,18 @@ static Kit *cluster(uint32_t orphan_ticks)
 	for (NdNodeId id = 1; id <= 3; id++)
 		kit_stop(k, id, false);
 	k->config.orphan_ticks = orphan_ticks;
+	k->config.contested_ticks = contested_ticks;
 	for (NdNodeId id = 1; id <= 3; id++)
 		kit_start(k, id);
 	for (NdGroupId g = 0; g <= 2; g++)
 		assert_int_not_equal(kit_leader(k, g), 0);
 	kit_tick(k, KIT_ELECTION);
 	return k;
+}
+
+static Kit *cluster(uint32_t orphan_ticks)
+{
+	return cluster_with(orphan_ticks, 0);
 }
 
 static NdStatus propose(Kit *k, NdNodeId id, EntryKind kind, uint64_t counter, uint64_t base, uint64_t hash, uint32_t deadline)
@@ -134,6 +140,32 @@ static void test_out_of_reach(void **state)
 	assert_int_equal(cancels(k, other, 1, owner), 2);
 	kit_assert_same(k);
 	kit_free(k);
+}
+
+/* A disconnected node keeps a key only until another transaction waits for it or is refused. */
+static void test_contested(void **state)
+{
+	(void) state;
+	for (int waits = 0; waits <= 1; waits++)
+	{
+		Kit		   *k = cluster_with(1000000, KIT_ELECTION);
+		NdNodeId	leader = kit_leader(k, 1);
+		NdNodeId	owner = leader % 3 + 1;
+
+		reserve(k, owner, 5);
+		assert_int_equal(try_key(k, leader, 1), VERDICT_ABORT_RESERVED);
+		kit_stop(k, owner, true);
+		kit_tick(k, 5 * KIT_ELECTION);
+		assert_int_equal(cancels(k, leader, 1, owner), 1);	/* its announcement */
+		if (waits)
+			assert_int_equal(propose(k, leader, ENTRY_RESERVE, 2, delivered(k, leader), RESERVED_KEY, 100), ND_OK);
+		else
+			assert_int_equal(try_key(k, leader, 2), VERDICT_ABORT_RESERVED);
+		kit_tick(k, KIT_ELECTION);
+		assert_int_equal(cancels(k, leader, 1, owner), 2);
+		assert_int_equal(try_key(k, leader, 2 + !waits), VERDICT_COMMIT);
+		kit_free(k);
+	}
 }
 
 /* The owner lived after all: its transaction cannot commit any more, on either side. */
@@ -321,6 +353,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		cmocka_unit_test(test_next_life),
 		cmocka_unit_test(test_out_of_reach),
+		cmocka_unit_test(test_contested),
 		cmocka_unit_test(test_tombstone),
 		cmocka_unit_test(test_lapses),
 		cmocka_unit_test(test_leader_owns),

@@ -29,8 +29,9 @@ static bool is_replaying(NodedbBulk *bulk)
 
 bool lending_is_wanted(void)
 {
-	for (int i = 0; i < bulk_count(); i++)
-		if (is_replaying(&nodedb_bulks[i]))
+	/* One that has prepared its transaction only waits, for as long as the slowest node takes. */
+	for (NodedbBulk *b = nodedb_bulks; b < nodedb_bulks + bulk_count(); b++)
+		if (is_replaying(b) && (!b->prepared || pg_atomic_read_u32(&b->state) == BULK_TURN))
 			return true;
 	return false;
 }

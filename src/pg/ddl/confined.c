@@ -17,7 +17,8 @@
  *    waits for it. The reservation lasts until the commit.
  * 2. The names that a transaction has created are the exception, because they are known only
  *    afterward. They are keys of its entry, which aborts if another transaction has reserved one.
- *    If that could happen, the transaction first reserves them, and so waits instead.
+ *    If its node shows a confined command, the transaction first reserves them, and so waits
+ *    instead. A conflicting command that is too new to be shown makes it fail with 40001.
  * 3. A confined command never waits for the schema lock, also not at its commit. The holder of that
  *    lock can therefore wait for the command's tables.
  */

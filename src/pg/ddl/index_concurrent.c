@@ -110,6 +110,7 @@
 
 #define LOCK_CHECK_MS 100
 #define POLL_MS 100
+#define INVALID_POLLS 10
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
@@ -145,6 +146,8 @@ typedef struct Build
 } Build;
 
 static bool row_applied = false; /* in this transaction */
+
+static bool is_valid_here(const Build *b);
 
 /* ---- waking the builders ---- */
 
@@ -560,6 +563,24 @@ static void wait_until_dropped(Build *b)
 	}
 }
 
+/* The drop may have to wait for old transactions, but its first step makes the index invalid. */
+static void wait_until_invalid(Build *b)
+{
+	for (int i = 0; i < INVALID_POLLS && !QueryCancelPending && !ProcDiePending; i++)
+	{
+		bool is_valid = false;
+		ListCell *lc;
+
+		begin();
+		foreach (lc, b->parts)
+			is_valid |= is_valid_here(lfirst(lc));
+		commit();
+		if (!is_valid)
+			return;
+		latch_wait(POLL_MS, PG_WAIT_EXTENSION);
+	}
+}
+
 static Oid table_here(const Build *b)
 {
 	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
@@ -824,6 +845,8 @@ static void run_build(Build *b)
 				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
 				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
 				wait_until_dropped(b);
+			else if (b->conclude == NULL)
+				wait_until_invalid(b);
 		}
 		PG_CATCH();
 		{
@@ -1081,6 +1104,10 @@ static void create_index(const Build *b)
 	AtEOXact_GUC(true, level);
 	digest_next_build(index_values_find_user_code((Node *) expressions_of(stmt), NULL));
 	(void) pg_define_index(RangeVarGetRelid(stmt->relation, NoLock, false), stmt);
+	/* This transaction makes the index valid, which must not happen after the command has failed. */
+	PushActiveSnapshot(GetTransactionSnapshot());
+	session_internal(refuse_if_being_removed, unconstify(Build *, b));
+	PopActiveSnapshot();
 }
 
 static void rebuild_index(const Build *b)
@@ -1248,7 +1275,8 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 		if (!claim_settings(&b))
 			break;
 		for (int tries = 0;
-			 tries == 0 || (b.failed != NULL && tries < TRIES && !WORKER_SESSION_HIT_LIMIT(b.code));
+			 tries == 0 || (b.failed != NULL && tries < TRIES &&
+							!WORKER_SESSION_HIT_LIMIT(b.code) && b.code != ERRCODE_OBJECT_IN_USE);
 			 tries++)
 			try_build(&b);
 		in_own_transaction(note_end, &b);

@@ -11,7 +11,6 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
-#include "queue.h"
 #include "reserve.h"
 
 #include "locks/tables.h"
@@ -109,8 +108,8 @@ ddl_wait_for_holders(Oid relid, LOCKMODE mode)
 	}
 }
 
-void
-ddl_wait_for_earlier(Node *stmt, List *relids)
+static void
+wait_for_earlier(Node *stmt, List *relids)
 {
 	ListCell   *lc;
 
@@ -132,7 +131,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	ResourceOwner owner = CurrentResourceOwner;
 	LockAcquireResult result;
 
-	ddl_wait_for_earlier(c->stmt, relids);
+	wait_for_earlier(c->stmt, relids);
 	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LINE_FIELD4);
 	if (c->confined || !ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
 		return true;
@@ -150,7 +149,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	PG_END_TRY();
 	/* Standing in line takes as long as others' transactions do: new writers may have come. */
 	if (result == LOCKACQUIRE_NOT_AVAIL && waits)
-		ddl_wait_for_earlier(c->stmt, relids);
+		wait_for_earlier(c->stmt, relids);
 	return result != LOCKACQUIRE_NOT_AVAIL || waits;
 }
 

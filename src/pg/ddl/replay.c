@@ -300,8 +300,10 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	AlterFunctionStmt *settings;
 	Node	   *stmt;
 
+	/* Setting the abbreviations parses a file, which takes as long as a small command. */
 	for (int i = 0; i < r->n_pairs; i++)
-		setting_save(r->keys[i], r->values[i]);
+		if (strcmp(r->keys[i], "timezone_abbreviations") != 0 || strcmp(r->values[i], GetConfigOption(r->keys[i], false, false)) != 0)
+			setting_save(r->keys[i], r->values[i]);
 	setting_save("default_tablespace", "");
 	setting_save("check_function_bodies", "off");
 	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */

@@ -20,7 +20,6 @@
 #include "reserve.h"
 #include "confined.h"
 #include "ddl.h"
-#include "queue.h"
 #include "schema_keys.h"
 #include "table_locks.h"
 
@@ -36,6 +35,7 @@
 #include "capture/writeset.h"
 
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -388,27 +388,38 @@ static bool lock_and_try_to_reserve(void *arg)
 	return ddl_try_queue(c, relids) && reserve_keys(keys, n, RESERVE_NO_WAIT);
 }
 
-bool ddl_reserve_relations(DdlCommand *c)
+/* Returns the relations whose keys were missing. */
+static List *queue_and_reserve(DdlCommand *c)
 {
+	List *schema_keys = missing_schema_keys(c);
 	List *relids;
-	GroupKey *keys;
 	uint32 n;
+	GroupKey *keys = missing_keys(c, schema_keys, &n, &relids);
 
-	session_before_utility();
-	if (ddl_lock_relations(c))
-		return true;
-	keys = missing_keys(c, NIL, &n, &relids);
-	ddl_wait_for_earlier(c->stmt, relids);
-	(void) reserve_keys(keys, n, choose_wait(NIL));
+	ddl_queue(c, relids);
+	(void) reserve_keys(keys, n, choose_wait(schema_keys));
 	pfree(keys);
-	return n > 0;
+	return relids;
+}
+
+/*
+ * For a command that takes no cluster-wide table locks. A TRUNCATE may have locked a table while the
+ * command waited for its keys. The command must give them up then, because that commit needs them.
+ */
+static bool reserve_unless_truncated(void *arg)
+{
+	ListCell *cell;
+
+	foreach (cell, queue_and_reserve(arg))
+		if (!ConditionalLockRelationOid(lfirst_oid(cell), RowShareLock))
+			return false;
+	return true;
 }
 
 /* Take the next locks or keys. Returns true if the command must be classified again. */
 static bool acquire_missing(DdlCommand *c)
 {
 	uint32 n;
-	GroupKey *keys;
 	List *schema_keys;
 	List *relids;
 
@@ -429,13 +440,11 @@ static bool acquire_missing(DdlCommand *c)
 	}
 	if (ddl_lock_relations(c))
 		return true;
-	keys = missing_keys(c, schema_keys, &n, &relids);
-	if (n > 0)
-	{
-		ddl_queue(c, relids);
-		(void) reserve_keys(keys, n, choose_wait(schema_keys));
-	}
-	pfree(keys);
+	pfree(missing_keys(c, schema_keys, &n, &relids));
+	if (relids != NIL && cluster_runs_0_7() && !ddl_locks_relations(c))
+		(void) subtransaction_keep_if(reserve_unless_truncated, c);
+	else if (n > 0)
+		(void) queue_and_reserve(c);
 	return n > 0 || !c->fresh;
 }
 

@@ -11,11 +11,6 @@
  * relations that it locks.
  */
 extern void ddl_classify_and_reserve(DdlCommand *c);
-/*
- * Lock and reserve only c->relations, for a command that changes no schema. Returns true if it has
- * taken anything, so that the caller must look the relations up again and repeat the call.
- */
-extern bool ddl_reserve_relations(DdlCommand *c);
 /* Reserve only the schema keys of a statement, and add them to the write set. */
 extern void ddl_reserve_statement(Node *stmt);
 /* Wait for all schema changes of all databases, and exclude them until the transaction ends. */

@@ -263,11 +263,6 @@ void ddl_role_relay_reserve_for(Node *stmt)
 	}
 }
 
-void ddl_role_relay_reserve(void)
-{
-	reserve_keys(schema_keys_of_cluster());
-}
-
 /* The worker rolls back what is left of its transaction, and ends. */
 void ddl_role_relay_release(void)
 {

@@ -16,11 +16,10 @@ extern void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(v
 						   void *arg);
 
 /*
- * For CREATE DATABASE and DROP DATABASE, in any database: reserve the command's keys or the whole
- * cluster, and then either commit the command on all nodes or release the reservation.
+ * For CREATE DATABASE and DROP DATABASE, in any database: reserve the command's keys, and then
+ * either commit the command on all nodes or release the reservation.
  */
 extern void ddl_role_relay_reserve_for(Node *stmt);
-extern void ddl_role_relay_reserve(void);
 extern void ddl_role_relay_execute(const char *text, List *needed_roles);
 extern void ddl_role_relay_release(void);
 
