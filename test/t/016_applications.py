@@ -9,6 +9,7 @@ import signal
 import subprocess
 import time
 from typing import Iterator
+from unittest import mock
 
 from harness import (Cluster, equal, fails, fixture, long_test, main, needs, poll, same_everywhere,
                      setup, test)
@@ -135,6 +136,20 @@ def maintenance_without_a_cluster_lock_blocks_the_applier_for_a_limited_time(c: 
                       "SET nodedb.maintenance_wait = 50") as session:
         c.execute(2, "UPDATE keep.stock SET k = k + 1")
         equal((session.end(), "nodedb.maintenance_wait" in str(session.error)), ("57014", True))
+
+
+@long_test
+def maintenance_on_a_drained_node_delays_no_writer(c: Cluster) -> None:
+    c.execute(2, "SELECT nodedb.drain_node(1)")
+    try:
+        with (mock.patch.dict(os.environ, PGOPTIONS="-c nodedb.read_consistency=local"),
+              held_at_gate(c, "VACUUM FULL keep.stock", "SET nodedb.maintenance_wait = -1") as one):
+            c.execute(2, "UPDATE keep.stock SET k = k + 1")
+            poll("an applier that waits", lambda: local(c, 1, APPLIER_WAITS))
+        equal(one.outcome, "ok")
+    finally:
+        c.execute(2, "SELECT nodedb.resume_node(1)")
+    same_everywhere(c, "keep.stock")
 
 
 @test
