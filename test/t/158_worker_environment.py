@@ -176,7 +176,7 @@ def role_commands(c):
     with c.connect(1) as holder, c.connect(1, database=untidy.DATABASE) as session:
         holder.execute("BEGIN; CREATE ROLE first")
         session.execute("SET lock_timeout = '100ms'")
-        fails("55P03", session.execute, "CREATE ROLE second")
+        fails("55P03", session.execute, "CREATE ROLE first")
 
 
 ACT_FOR_SESSION = {"branch": branch, "index builder": index_builder, "shard builder": shard_builder,
