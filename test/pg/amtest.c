@@ -75,6 +75,11 @@ void session_before_write(Relation rel)
 	before_write_calls++;
 }
 
+bool databases_current_is_home(void)
+{
+	return true;
+}
+
 Oid databases_current_id(void)
 {
 	return DATABASE_ID_HOME;
