@@ -64,6 +64,7 @@
 #include "state/commit/turnstile.h"
 #include "decoding/decoding.h"
 #include "state/commit/voided.h"
+#include "state/commit/wal_level.h"
 #include "state/member/witness.h"
 #include "state/worker/worker_slots.h"
 
@@ -136,6 +137,7 @@ _PG_init(void)
 	takeover_init();			/* nothing has read the tables yet */
 	nodedb_guc_init();
 	worker_slots_reserve();
+	wal_level_raise();
 	nodedb_shmem_init(modules);
 	redirect_init();
 	hooks_install();

@@ -9,6 +9,7 @@
  * 3. A place whose process is gone is free.
  */
 #include "stop_event.h"
+#include "stop_event_state.h"
 
 #include "nodedb.h"
 
@@ -107,6 +108,15 @@ enter(const char *name)
 	}
 	SpinLockRelease(&shared->lock);
 	return place;
+}
+
+bool
+stop_event_holds_process(void)
+{
+	for (int i = 0; i < PLACES; i++)
+		if (BackendPidGetProc(((volatile StopPlace *) &shared->places[i])->pid) != NULL)
+			return true;
+	return false;
 }
 
 static void

@@ -7,8 +7,9 @@ pauses     Each command runs on node 1. A client on every node meanwhile updates
 databases  Three clients each run ten migrations in a database of their own, on different nodes. A
            migration is a transaction that changes the schema, works for 0.2 s and changes rows.
 schema     One client installs a schema of 600 statements, each in its own transaction.
-restore    pg_restore -j 4 restores eight tables. The figure is the largest number of tables on
-           which a COPY or an index build was seen running at once, without waiting for a lock.
+restore    pg_restore -j 4 restores eight tables of one row. A function in a constraint and in an
+           index sleeps, so that each load and each build takes a second on any machine. The
+           figures are the most loads, and the most builds, that were in that function at once.
 
 The systems take turns. The cluster has scope `server` and default settings, except that
 max_locks_per_transaction is raised on all servers so that one command can drop many tables.
@@ -33,7 +34,8 @@ import replicas  # noqa: E402
 from cluster import BIN, Cluster  # noqa: E402
 
 COMMAND_SECONDS = 3600
-REST_SECONDS = 0.01  # of a bystander between two statements, and between two samples
+REST_SECONDS = 0.01  # of a bystander between two statements
+SAMPLE_SECONDS = 0.1
 MIGRATIONS = 10
 RESTORED_TABLES = 8
 CREATED_AT_ONCE = 100  # tables
@@ -56,10 +58,12 @@ COMMANDS = (
 # A write to the table used to make the applier wait for these commands.
 WITH_WRITER = ("REINDEX", "CLUSTER", "VACUUM FULL")
 
-WORKING = """SELECT count(DISTINCT substring(query FROM 'restored_[0-9]+')) FROM pg_stat_activity
-    WHERE application_name = 'pg_restore' AND state = 'active' AND backend_type = 'client backend'
-    AND query ~ '(COPY|CREATE INDEX|ADD CONSTRAINT) '
-    AND coalesce(wait_event_type, '') NOT IN ('Lock', 'Extension')"""
+SLOW_FUNCTION = """CREATE FUNCTION slow(int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
+    IF current_database() = 'restored' THEN PERFORM pg_sleep(1); END IF; RETURN $1; END $$"""
+WORKING = """SELECT count(*) FILTER (WHERE query ~ 'COPY '),
+        count(*) FILTER (WHERE query ~ 'CREATE INDEX ')
+    FROM pg_stat_activity
+    WHERE datname = 'restored' AND backend_type = 'client backend' AND wait_event = 'PgSleep'"""
 
 
 def execute(session: pq.Connection, statement: str) -> None:
@@ -200,35 +204,36 @@ def report_schema(systems: list[System], options: argparse.Namespace) -> None:
 
 # ---- pg_restore ----
 
-def measure_restore(system: System, archive: str) -> tuple[int, float]:
-    """Return the most tables that were in progress at once, and the seconds of the restore."""
+def measure_restore(system: System, archive: str) -> str:
     system.run("CREATE DATABASE restored")
-    most = 0
+    loads = builds = 0
     with system.connect() as observer:
         began = time.perf_counter()
         with subprocess.Popen([os.path.join(BIN, "pg_restore"), "-j", "4", "--exit-on-error",
                                "-d", system.dsn(1, "restored"), archive]) as restore:
             while restore.poll() is None:
-                most = max(most, int(observer.value(WORKING)))
-                time.sleep(REST_SECONDS)
+                loading, building = map(int, observer.execute(WORKING)[0])
+                loads, builds = max(loads, loading), max(builds, building)
+                time.sleep(SAMPLE_SECONDS)
     if restore.returncode != 0:
         raise RuntimeError("pg_restore failed")
-    return most, time.perf_counter() - began
+    return f"{loads} loads and {builds} index builds at once, {time.perf_counter() - began:.1f} s"
 
 
-def report_restore(systems: list[System], options: argparse.Namespace) -> None:
+def report_restore(systems: list[System], _: argparse.Namespace) -> None:
     source = systems[-1]
     source.run("CREATE DATABASE dumped")
+    source.run(SLOW_FUNCTION, database="dumped")
     for i in range(RESTORED_TABLES):
-        source.run(*filled_table(f"restored_{i}", options.rows // 4),
-                   f"CREATE INDEX ON restored_{i} (note)", database="dumped")
+        source.run(f"CREATE TABLE restored_{i} (id int PRIMARY KEY CHECK (slow(id) > 0))",
+                   f"INSERT INTO restored_{i} VALUES (1)",
+                   f"CREATE INDEX ON restored_{i} (slow(id))", database="dumped")
     with tempfile.NamedTemporaryFile() as archive:
         subprocess.run([os.path.join(BIN, "pg_dump"), "-Fc", "-f", archive.name,
                         source.dsn(1, "dumped")], check=True)
         print()
         for system in systems:
-            most, seconds = measure_restore(system, archive.name)
-            print(f"pg_restore -j 4, {system.name}: {most} tables at once, {seconds:.1f} s")
+            print(f"pg_restore -j 4, {system.name}: {measure_restore(system, archive.name)}")
 
 
 MEASUREMENTS = {"pauses": report_pauses, "databases": report_databases, "schema": report_schema,
@@ -250,8 +255,8 @@ def main() -> None:
     parser.add_argument("--layout", choices=("one", "groups", "factor"), default="one",
                         help="three nodes with one data group or with four, or four nodes with a "
                         "replication factor of 3")
-    parser.add_argument("--rows", type=int, default=100000)
-    parser.add_argument("--tables", type=int, default=2000, help="how many one command drops")
+    parser.add_argument("--rows", type=int, default=50000)
+    parser.add_argument("--tables", type=int, default=1000, help="how many one command drops")
     parser.add_argument("--statements", type=int, default=600, help="the size of the schema")
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS))
     options = parser.parse_args()

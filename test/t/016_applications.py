@@ -138,6 +138,68 @@ def maintenance_without_a_cluster_lock_blocks_the_applier_for_a_limited_time(c: 
         equal((session.end(), "nodedb.maintenance_wait" in str(session.error)), ("57014", True))
 
 
+@test
+def node_whose_commits_are_held_up_is_not_ready(c: Cluster) -> None:
+    reason = "SELECT reason FROM nodedb.ready()"
+    with held_at_gate(c, "VACUUM FULL keep.stock", SKIP_LOCKS,
+                      "SET nodedb.maintenance_wait = -1"):
+        c.execute(2, "UPDATE keep.stock SET k = k + 1")
+        poll("node 1 to be behind", lambda: local(c, 1, reason) == "behind")
+        equal(local(c, 2, reason), None)
+    poll("node 1 to be ready", lambda: local(c, 1, reason) is None)
+
+
+@long_test
+def node_that_replays_a_long_entry_is_not_ready(c: Cluster) -> None:
+    reason = "SELECT reason FROM nodedb.ready()"
+    c.execute(1, """CREATE FUNCTION slow(int) RETURNS int LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN
+            IF current_setting('port') = '%d' THEN PERFORM pg_sleep(4); END IF; RETURN $1; END $$;
+        CREATE TABLE replayed AS SELECT 1 AS id""" % c.servers[3].port)
+    with unprepared(c, 1):
+        c.execute(1, "SET nodedb.schema_wait = 0; CREATE INDEX ON replayed (slow(id))")
+        poll("node 3 to be behind", lambda: local(c, 3, reason) == "behind", 3)
+    equal((local(c, 1, reason), local(c, 2, reason)), (None, None))
+    poll("node 3 to be ready", lambda: local(c, 3, reason) is None)
+    c.execute(1, "DROP TABLE replayed")
+
+
+@test
+def maintenance_of_large_objects_delays_only_their_writers(c: Cluster) -> None:
+    """The command waits for a local reader of the catalog, which may still become a writer."""
+    file = "SELECT pg_relation_filenode('pg_largeobject_loid_pn_index')"
+    number = c.value(2, "SELECT lo_from_bytea(0, 'a')")
+    c.wait_caught_up()
+    for command in ("VACUUM FULL pg_largeobject", "REINDEX SYSTEM " + c.database):
+        before = c.value(1, file)
+        with Session(c, 2) as writer, Session(c, 1) as reader, Session(c, 1) as session:
+            writer.execute(f"BEGIN; SELECT lo_put({number}, 0, 'b')")
+            reader.execute(f"BEGIN; SELECT FROM keep.shelf; SELECT lo_get({number})")
+            wait_until_blocked(c, session.start(command), writer)
+            writer.execute("COMMIT")
+            reader.execute(f"SELECT lo_put({number}, 1, 'c'); COMMIT")
+            equal(session.end(), "ok", command)
+        equal(c.value(1, file) != before, True, command)
+    for i in c:
+        equal(c.value(i, f"SELECT encode(lo_get({number}), 'escape')"), "bc")
+    c.execute(3, f"SELECT lo_unlink({number})")
+
+
+@test
+def on_commit_actions_precede_the_proposal(c: Cluster) -> None:
+    size = "SELECT pg_relation_size(oid) FROM pg_class WHERE relname = 'emptied'"
+    with Session(c, 1) as session:
+        session.execute("CREATE TEMP TABLE emptied (id int PRIMARY KEY) ON COMMIT DELETE ROWS")
+        session.execute("""BEGIN; INSERT INTO emptied VALUES (1); UPDATE keep.shelf SET k = 70;
+            CREATE TEMP TABLE gone (id serial PRIMARY KEY) ON COMMIT DROP;
+            INSERT INTO gone DEFAULT VALUES; COMMIT""")
+        equal((session.value(size), session.value("SELECT to_regclass('gone')")), ("0", None))
+        # PostgreSQL refuses this foreign key only when it empties the table.
+        fails("0A000", session.execute, """BEGIN; UPDATE keep.shelf SET k = 71;
+            CREATE TEMP TABLE child (id int REFERENCES emptied); COMMIT""")
+    for i in c:
+        equal(c.value(i, "SELECT k FROM keep.shelf"), "70")
+
+
 @long_test
 def maintenance_on_a_drained_node_delays_no_writer(c: Cluster) -> None:
     c.execute(2, "SELECT nodedb.drain_node(1)")

@@ -473,8 +473,9 @@ def a_dump_has_the_shards(c):
 
 @long_test
 def what_was_spread_survives_a_crash(c):
-	"""Also with wal_level = minimal, where PostgreSQL writes no WAL for files that the transaction has made."""
+	"""Also with wal_level = minimal, which nodedb raises."""
 	with Cluster(nodes=1, conf=["wal_level = minimal", "max_wal_senders = 0", "archive_mode = off"], init_options="data_groups => 2") as one:
+		equal(one.value(1, "SHOW wal_level"), "replica")
 		one.execute(1, "CREATE TABLE crashed (id int PRIMARY KEY, gone int, v text)")
 		one.execute(1, "INSERT INTO crashed SELECT g, g, repeat(md5(g::text), CASE WHEN g % 100 = 0 THEN 300 ELSE 1 END) FROM generate_series(1, 2000) g")
 		one.execute(1, "ALTER TABLE crashed DROP COLUMN gone, ADD COLUMN late int DEFAULT 5")

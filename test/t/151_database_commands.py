@@ -224,6 +224,14 @@ def scope_database_stays_local_and_warns(c):
           [None, "f", None])
 
 
+@needs(new_database_is_replicated)
+@long_test
+def local_copy_or_move_counts_the_sessions_of_other_nodes(c):
+    with c.connect(3, database="shop"):
+        fails("55006", run, c, 2, "SET nodedb.scope = database", "CREATE DATABASE y TEMPLATE shop")
+        fails("55006", run, c, 2, "ALTER DATABASE shop SET TABLESPACE pg_default")
+
+
 @needs(scope_database_stays_local_and_warns)
 @test
 def local_database_makes_room(c):

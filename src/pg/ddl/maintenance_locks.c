@@ -18,6 +18,7 @@
  *    PostgreSQL processes both in one transaction.
  * 3. A node that is not ready takes no cluster locks, so that it can be repaired or maintained
  *    alone. apply/maintenance.c then limits the applier's wait, as it does if the lock is lost.
+ *    A node that is only behind takes them, because the command itself may have caused that.
  */
 #include "index_maintenance.h"
 
@@ -44,6 +45,8 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_largeobject.h"
+#include "catalog/pg_largeobject_metadata.h"
 #include "catalog/pg_namespace.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
@@ -51,20 +54,36 @@
 #include "commands/user.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
+#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "storage/standby.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
+#include "utils/timestamp.h"
 
 /* VACUUM commits once before it opens its table, so that table's locks outlive one transaction. */
 static struct
 {
-	LockRelId table; /* relId is InvalidOid if no VACUUM FULL holds a lock */
-	bool has_begun;	 /* the first transaction has committed */
+	LockRelId tables[2]; /* the second one is a catalog of large objects */
+	int count;			 /* 0 if no VACUUM FULL holds a lock */
+	bool has_begun;		 /* the first transaction has committed */
 } vacuuming;
+
+/* The locks for a catalog of large objects. */
+typedef struct CatalogLock
+{
+	Oid catalog;
+	Oid table;
+	LOCKMODE mode;
+	TableLockWait wait;
+	int timeout_ms; /* the session's lock_timeout */
+	TimestampTz began;
+	bool has_table;
+} CatalogLock;
 
 /* ---- relations and privileges ---- */
 
@@ -105,12 +124,22 @@ static Oid table_of(Oid relid)
 	return is_index(get_rel_relkind(relid)) ? IndexGetRelation(relid, true) : relid;
 }
 
-/* The replicated table that this table, index or TOAST table stores rows of, or InvalidOid. */
+static bool stores_large_objects(Oid table)
+{
+	return table == LargeObjectRelationId || table == LargeObjectMetadataRelationId;
+}
+
+/*
+ * The replicated table that this table, index or TOAST table stores rows of, or InvalidOid. For
+ * large objects it is nodedb.large_objects, which all their writers lock.
+ */
 static Oid find_replicated_table(Oid relid)
 {
 	Oid table = table_of(relid);
 	ListCell *cell;
 
+	if (stores_large_objects(table))
+		return get_relname_relid("large_objects", nodedb_schema_oid());
 	foreach (cell, get_rel_relkind(table) == RELKIND_TOASTVALUE ? list_relations() : NIL)
 		if (((Form_pg_class) lfirst(cell))->reltoastrelid == table)
 			table = ((Form_pg_class) lfirst(cell))->oid;
@@ -186,18 +215,68 @@ static Oid find_named(const RangeVar *name)
 
 /* ---- the lock ---- */
 
+static bool takes_cluster_locks(void)
+{
+	Serving serving = serving_check();
+
+	return serving.ready || serving.reason == SERVING_BEHIND;
+}
+
+static void try_catalog_lock(void *arg)
+{
+	CatalogLock *lock = arg;
+
+	lock->has_table = false;
+	(void) table_locks_exclude_writers(lock->table, lock->mode, lock->wait);
+	lock->has_table = true;
+	LockTimeout = lock->wait == TABLE_LOCK_NOWAIT ? 1 : Max(1, DeadlockTimeout / 4);
+	if (lock->timeout_ms > 0)
+		LockTimeout = Min(LockTimeout, lock->timeout_ms);
+	LockRelationOid(lock->catalog, lock->mode);
+	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
+	LockTimeout = lock->timeout_ms;
+}
+
+static bool ends_only_attempt(void *arg, const ErrorData *error)
+{
+	const CatalogLock *lock = arg;
+
+	LockTimeout = lock->timeout_ms;
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE && lock->has_table &&
+		   lock->wait != TABLE_LOCK_NOWAIT &&
+		   (lock->timeout_ms == 0 ||
+			!TimestampDifferenceExceeds(lock->began, GetCurrentTimestamp(), lock->timeout_ms));
+}
+
+/*
+ * A transaction that has read a large object holds the catalog, and may yet write one. The command
+ * gives up the table's lock again and again, so that this is no deadlock.
+ */
+static void lock_large_objects(Oid catalog, Oid table, LOCKMODE mode, TableLockWait wait)
+{
+	CatalogLock lock = {catalog, table, mode, wait, LockTimeout, GetCurrentTimestamp()};
+
+	while (!subtransaction_try(try_catalog_lock, ends_only_attempt, &lock))
+		CHECK_FOR_INTERRUPTS();
+}
+
 /* Returns the table that it has locked for this relation, or InvalidOid if none was needed. */
 static Oid exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
 {
 	Oid table = find_replicated_table(relid);
 
-	if (!OidIsValid(table) || !serving_check().ready)
+	if (!OidIsValid(table) || !takes_cluster_locks())
 		return InvalidOid;
 	/* The guard must be able to abort a block that keeps the lock while its client is idle. */
 	if (IsTransactionBlock())
 		session_before_utility();
 	else if (replicas_group_is_remote(placement_group(table)))
 		return InvalidOid; /* its files are empty, and the applier does not write them */
+	else if (stores_large_objects(table_of(relid)))
+	{
+		lock_large_objects(table_of(relid), table, local_mode, wait);
+		return table;
+	}
 	return table_locks_exclude_writers(table, local_mode, wait) ? table : InvalidOid;
 }
 
@@ -333,6 +412,46 @@ static List *list_indexed_tables(Oid schema)
 	return tables;
 }
 
+static bool has_large_objects(void)
+{
+	Relation catalog = table_open(LargeObjectMetadataRelationId, AccessShareLock);
+	bool has_any = RelationGetNumberOfBlocks(catalog) > 0;
+
+	table_close(catalog, AccessShareLock);
+	return has_any;
+}
+
+/*
+ * The catalogs of REINDEX SYSTEM, with pg_class first, or NIL if one command can process them all.
+ * With the option TABLESPACE, PostgreSQL skips them.
+ */
+static List *list_catalogs(const ReindexStmt *stmt)
+{
+	List *catalogs = list_make1_oid(RelationRelationId);
+	ListCell *cell;
+
+	foreach (cell, stmt->params)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "tablespace") == 0)
+			return NIL;
+	if (!has_large_objects())
+		return NIL;
+	foreach (cell, list_relations())
+	{
+		Form_pg_class form = lfirst(cell);
+
+		if (has_rows(form->relkind) && IsCatalogRelationOid(form->oid) &&
+			(!form->relisshared || may_maintain(form->oid)))
+			catalogs = list_append_unique_oid(catalogs, form->oid);
+	}
+	return catalogs;
+}
+
+static bool may_reindex_database(const ReindexStmt *stmt)
+{
+	return (stmt->name == NULL || strcmp(stmt->name, get_database_name(MyDatabaseId)) == 0) &&
+		   (owns_database() || maintains_all_tables());
+}
+
 /* The relations that PostgreSQL would process in separate transactions, or NIL. */
 static List *list_reindexed(const ReindexStmt *stmt)
 {
@@ -342,13 +461,15 @@ static List *list_reindexed(const ReindexStmt *stmt)
 		return list_partitions(find_named(stmt->relation), RELKIND_PARTITIONED_INDEX);
 	if (stmt->kind == REINDEX_OBJECT_TABLE)
 		return list_partitions(find_named(stmt->relation), RELKIND_PARTITIONED_TABLE);
-	if (stmt->kind == REINDEX_OBJECT_SYSTEM || is_option_on(stmt->params, "concurrently"))
+	if (is_option_on(stmt->params, "concurrently"))
+		return NIL;
+	if (stmt->kind == REINDEX_OBJECT_SYSTEM)
+		return may_reindex_database(stmt) ? list_catalogs(stmt) : NIL;
+	if (stmt->kind == REINDEX_OBJECT_DATABASE && !may_reindex_database(stmt))
 		return NIL;
 	if (stmt->kind == REINDEX_OBJECT_DATABASE)
-		return (stmt->name == NULL || strcmp(stmt->name, get_database_name(MyDatabaseId)) == 0) &&
-					   (owns_database() || maintains_all_tables())
-				   ? list_indexed_tables(InvalidOid)
-				   : NIL;
+		return list_concat(PG_REINDEX_DATABASE_INCLUDES_CATALOGS ? list_catalogs(stmt) : NIL,
+						   list_indexed_tables(InvalidOid));
 	schema = get_namespace_oid(stmt->name, true);
 	return OidIsValid(schema) && (object_ownercheck(NamespaceRelationId, schema, GetUserId()) ||
 								  maintains_all_tables())
@@ -397,7 +518,7 @@ static bool lock_partitions_of_others(const ReindexStmt *stmt, const List *parti
 	if (may_name_all)
 		return false;
 	foreach (cell, find_all_inheritors(find_named(stmt->relation), NoLock, NULL))
-		if (serving_check().ready)
+		if (takes_cluster_locks())
 			(void) table_locks_acquire(table_of(lfirst_oid(cell)), ShareLock, TABLE_LOCK_QUEUE);
 	return true;
 }
@@ -417,7 +538,8 @@ static void run_reindex(UtilityCall *call, const ReindexStmt *stmt, bool may_com
 		utility_next(call);
 		return;
 	}
-	if (stmt->kind == REINDEX_OBJECT_DATABASE && PG_REINDEX_DATABASE_INCLUDES_CATALOGS)
+	if (stmt->kind == REINDEX_OBJECT_DATABASE && PG_REINDEX_DATABASE_INCLUDES_CATALOGS &&
+		linitial_oid(relids) != RelationRelationId)
 		reindex_catalogs(call);
 	foreach (cell, relids)
 		reindex_listed(call, lfirst_oid(cell), concurrently);
@@ -537,28 +659,37 @@ static bool vacuum_needs_lock(const VacuumRelation *table)
 		   (may_maintain(table->oid) || owns_database());
 }
 
-static void keep_lock_for_vacuum(Oid locked)
+static void keep_lock(Oid relid)
 {
-	LockRelId table = {.relId = locked, .dbId = MyDatabaseId};
+	LockRelId table = {.relId = relid, .dbId = MyDatabaseId};
+
+	LockRelationIdForSession(&table, AccessExclusiveLock);
+	vacuuming.tables[vacuuming.count++] = table;
+}
+
+static void take_vacuum_locks(Oid relid, TableLockWait wait)
+{
+	Oid locked = exclude_writers(relid, AccessExclusiveLock, wait);
 
 	if (!OidIsValid(locked))
 		return;
-	LockRelationIdForSession(&table, AccessExclusiveLock);
-	vacuuming.table = table;
+	vacuuming.count = 0;
 	vacuuming.has_begun = false;
+	keep_lock(locked);
+	if (stores_large_objects(relid))
+		keep_lock(relid);
 }
 
 static void lock_for_vacuum_now(void *table)
 {
-	keep_lock_for_vacuum(
-		exclude_writers(((VacuumRelation *) table)->oid, AccessExclusiveLock, TABLE_LOCK_NOWAIT));
+	take_vacuum_locks(((VacuumRelation *) table)->oid, TABLE_LOCK_NOWAIT);
 }
 
 /* Returns false if the table is skipped. */
 static bool lock_for_vacuum(const VacuumStmt *stmt, VacuumRelation *table)
 {
 	if (!is_option_on(stmt->options, "skip_locked"))
-		keep_lock_for_vacuum(exclude_writers(table->oid, AccessExclusiveLock, TABLE_LOCK_QUEUE));
+		take_vacuum_locks(table->oid, TABLE_LOCK_QUEUE);
 	else if (!subtransaction_try(lock_for_vacuum_now, subtransaction_is_lock_failure, table))
 	{
 		if (table->relation != NULL)
@@ -608,11 +739,12 @@ static void run_vacuum_full(UtilityCall *call, const VacuumStmt *stmt)
 
 void maintenance_locks_at_xact(XactEvent event)
 {
-	if (likely(!OidIsValid(vacuuming.table.relId)))
+	if (likely(vacuuming.count == 0))
 		return;
 	/* A standby has released the lock with the first transaction, and PostgreSQL logs it only once. */
 	if (event == XACT_EVENT_PRE_COMMIT && vacuuming.has_begun && XLogStandbyInfoActive())
-		LogAccessExclusiveLock(vacuuming.table.dbId, vacuuming.table.relId);
+		for (int i = 0; i < vacuuming.count; i++)
+			LogAccessExclusiveLock(MyDatabaseId, vacuuming.tables[i].relId);
 	if (event == XACT_EVENT_COMMIT && !vacuuming.has_begun)
 	{
 		lock_owner_pass_to_next_transaction();
@@ -620,11 +752,11 @@ void maintenance_locks_at_xact(XactEvent event)
 	}
 	else if (event == XACT_EVENT_COMMIT)
 	{
-		UnlockRelationIdForSession(&vacuuming.table, AccessExclusiveLock);
-		vacuuming.table.relId = InvalidOid;
+		while (vacuuming.count > 0)
+			UnlockRelationIdForSession(&vacuuming.tables[--vacuuming.count], AccessExclusiveLock);
 	}
 	else if (event == XACT_EVENT_ABORT) /* which releases session locks too */
-		vacuuming.table.relId = InvalidOid;
+		vacuuming.count = 0;
 }
 
 /* ---- SET TABLESPACE ---- */

@@ -74,7 +74,11 @@ static bool describe_request(TableRequest *request)
 	Oid schema = get_rel_namespace(request->relid);
 	char *schema_name = get_namespace_name(schema);
 
-	if (name == NULL || schema_name == NULL || schema == nodedb_schema_oid())
+	if (name == NULL || schema_name == NULL)
+		return false;
+	/* ddl/maintenance_locks.c excludes the writers of large objects with this one lock. */
+	if (schema == nodedb_schema_oid() &&
+		(request->mode != ExclusiveLock || strcmp(name, "large_objects") != 0))
 		return false;
 	/* Without a lock the relation could be dropped while its relcache entry is built. */
 	if (table_locks_local_mode(request->relid) != NoLock)

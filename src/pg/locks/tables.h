@@ -26,7 +26,10 @@ typedef enum TableLockWait
  * this transaction has created. Returns true if it has taken a lock.
  */
 extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
-/* The same in EXCLUSIVE mode, except that this node's lock may be ACCESS EXCLUSIVE. */
+/*
+ * The same in EXCLUSIVE mode, except that this node's lock may be ACCESS EXCLUSIVE. It also accepts
+ * nodedb.large_objects.
+ */
 extern bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait);
 /* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
 extern LOCKMODE table_locks_local_mode(Oid relid);

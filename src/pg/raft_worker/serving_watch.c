@@ -6,8 +6,8 @@
  * 1. An election, a reconnection or a restart of the applier is over before it counts.
  * 2. A reason ends as soon as its condition does. But a node that was not applying stays behind until
  *    it has the schema changes of that time, because their commits have not waited for it.
- * 3. One long transaction does not count, because all nodes replay it at the same time. A slow
- *    applier counts only while another member is ready and has no backlog.
+ * 3. A slow applier, or a commit that holds up the later ones, counts only while another member is
+ *    ready and has no backlog. Work that all nodes do at once does not take them out of service.
  */
 #include "changes.h"
 #include "flow_control.h"
@@ -23,11 +23,13 @@
 #include "state/member/postmaster_status.h"
 #include "state/commit/voided.h"
 #include "state/member/witness.h"
+#include "stop_event_state.h"
 
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
 #define FAR_BEHIND_MS 3000
+#define LONG_TURN_MS 1000
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -123,6 +125,23 @@ static bool other_member_is_ready(uint32 catch_up_ms_max)
 	return false;
 }
 
+/* Whether one commit has held up all later ones for long, whatever the cause. */
+static bool turn_is_long(void)
+{
+	static uint64 since_ms = 0;
+	static uint64 last_turn = 0;
+	uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
+
+	if (turn != last_turn)
+		since_ms = 0;
+	last_turn = turn;
+	return has_lasted(&since_ms,
+					  turn < pg_atomic_read_u64(&nodedb_shared->tickets_end) &&
+						  pg_atomic_read_u32(&nodedb_shared->caught_up),
+					  LONG_TURN_MS) &&
+		   !stop_event_holds_process();
+}
+
 /* The node returns to service only when it has nearly caught up, so that it does not flap. */
 static bool is_far_behind(void)
 {
@@ -131,9 +150,13 @@ static bool is_far_behind(void)
 	uint32 catch_up_ms = flow_control_catch_up_ms();
 	bool slow = catch_up_ms > FAR_BEHIND_MS && !flow_control_applier_is_stuck() &&
 				pg_atomic_read_u32(&nodedb_shared->caught_up);
+	bool long_turn = turn_is_long();
 
 	behind |= has_lasted(&slow_since_ms, slow, FAR_BEHIND_MS);
-	behind &= catch_up_ms >= HEALTH_CAUGHT_UP_MS && other_member_is_ready(HEALTH_CAUGHT_UP_MS);
+	/* The report of a member that stands at the same commit is a little older than this node's. */
+	behind |= long_turn && other_member_is_ready(LONG_TURN_MS / 4);
+	behind &= (long_turn || catch_up_ms >= HEALTH_CAUGHT_UP_MS) &&
+			  other_member_is_ready(HEALTH_CAUGHT_UP_MS);
 	return behind;
 }
 

@@ -44,6 +44,7 @@
 #include "access/transam.h"
 #include "access/xlog.h"
 #include "catalog/pg_class.h"
+#include "commands/tablecmds.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -438,6 +439,21 @@ end_of_transaction(void)
 	serial_forget();
 }
 
+/*
+ * PostgreSQL empties and drops ON COMMIT tables after its pre-commit callbacks, where all later commits would wait for
+ * that, and where an error would come too late. Doing it first is safe: a rollback leaves the same tables empty, and
+ * undoes the drops. Without the flag, PostgreSQL does not empty them again.
+ */
+static void
+run_on_commit_actions(void)
+{
+	if (!(MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) || (!writeset_has_ops() && !read_needs_certifying()))
+		return;
+	PreCommit_on_commit_actions();
+	CommandCounterIncrement();
+	MyXactFlags &= ~XACT_FLAGS_ACCESSEDTEMPNAMESPACE;
+}
+
 void
 session_at_xact(XactEvent event)
 {
@@ -451,6 +467,7 @@ session_at_xact(XactEvent event)
 			if (writeset_has_ops())
 				damage_check_commit();
 			subscription_pre_commit();
+			run_on_commit_actions();
 			commit_pre_commit();
 			is_committing = true;
 			break;

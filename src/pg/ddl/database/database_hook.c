@@ -20,6 +20,7 @@
 
 #include "hooks.h"
 #include "state/member/databases.h"
+#include "state/member/serving.h"
 #include "util/process_mode.h"
 
 #include "access/htup_details.h"
@@ -94,9 +95,14 @@ static void check_context(Node *stmt, ProcessUtilityContext context)
 	PreventInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL, CreateCommandName(stmt));
 }
 
-/* The lock keeps the workers out until the transaction ends, so their entries wait meanwhile. */
+/*
+ * The lock keeps the workers out until the transaction ends. An entry of theirs would hold up all
+ * commits of this node, so on a ready node the sessions of other nodes count as users too.
+ */
 static void lock_out_workers(Oid database, LOCKMODE mode)
 {
+	if (serving_check().ready)
+		database_check_unused(database, mode == ShareLock);
 	LockSharedObject(DatabaseRelationId, database, 0, mode);
 	databases_stop_workers(database);
 }
