@@ -334,7 +334,7 @@ static List *keys_of_ordinary(const DdlCommand *c)
 	/* A new index would hide the relation of that name in a later schema of the path. */
 	if (is_harmless && list_length(path) > 1)
 	{
-		char *text = ddl_source_text(c->call->pstmt, c->source);
+		char *text = ddl_source_part(c->call->pstmt, c->source);
 
 		is_harmless = strlen(text) <= WORDS_BYTES_MAX;
 		if (is_harmless)

@@ -322,6 +322,8 @@ extern void ddl_shelter_ends(List *sheltered);
 
 /* ---- text.c: the text that travels ---- */
 extern char *ddl_source_text(PlannedStmt *pstmt, const char *source);
+/* The same without parsing it, which would repeat the parser's notices. */
+extern char *ddl_source_part(const PlannedStmt *pstmt, const char *source);
 /* CREATE TABLE with the columns that this CREATE TABLE AS will have: its rows travel as rows. */
 extern char *ddl_ctas_text(CreateTableAsStmt *stmt);
 /* Replace a clear password by its hash, in the statement and in the text: one secret on every node, none in the log. */

@@ -29,10 +29,17 @@
 #include "utils/syscache.h"
 
 char *
-ddl_source_text(PlannedStmt *pstmt, const char *source)
+ddl_source_part(const PlannedStmt *pstmt, const char *source)
 {
 	int			from = Max(pstmt->stmt_location, 0);
-	char	   *text = pstmt->stmt_len > 0 ? pnstrdup(source + from, pstmt->stmt_len) : pstrdup(source + from);
+
+	return pstmt->stmt_len > 0 ? pnstrdup(source + from, pstmt->stmt_len) : pstrdup(source + from);
+}
+
+char *
+ddl_source_text(PlannedStmt *pstmt, const char *source)
+{
+	char	   *text = ddl_source_part(pstmt, source);
 	List	   *parsed = pg_parse_query(text);
 
 	/* Another module may run statements that stand in no text, or in one that holds more. */
