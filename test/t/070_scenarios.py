@@ -115,15 +115,15 @@ def d4_late_duplicate_has_no_effect(c):
 
 @test
 def d6_error_after_certification(c):
-	"""What fails at commit behind the verdict (here: what becomes of temporary tables) cannot undo it: 40003, and the entry is applied, at its origin too."""
+	"""What fails at commit behind the verdict (here: writing the ledger row) cannot undo it: 40003, and the entry is applied, at its origin too."""
 	for node in (c.leader(), follower(c)):
 		key = new_key()
 		before = metric(c, node, "nodedb_handed_over_total")
 		with Session(c, node) as session:
-			session.execute("BEGIN; CREATE TEMP TABLE parent (id int PRIMARY KEY) ON COMMIT DELETE ROWS;"
-							" CREATE TEMP TABLE child (id int REFERENCES parent) ON COMMIT PRESERVE ROWS; INSERT INTO scen (id) VALUES (%d)" % key)
+			session.execute("BEGIN; INSERT INTO scen (id) VALUES (%d); SET LOCAL nodedb.replicate_ddl = off;"
+							" UPDATE pg_class SET relname = 'mislaid' WHERE oid = 'nodedb.ledger'::regclass" % key)
 			error = fails("40003", session.execute, "COMMIT")
-			equal("ON COMMIT" in str(error), True, "the error behind it is shown: %s" % error)
+			equal("nodedb.ledger" in str(error), True, "the error behind it is shown: %s" % error)
 		equal(effect(c, "scen", key, "40003"), True, "the certified entry is applied")
 		equal(metric(c, node, "nodedb_handed_over_total"), before + 1)
 	all_well(c)
