@@ -29,7 +29,7 @@
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
 #define FAR_BEHIND_MS 3000
-#define LONG_TURN_MS 1000
+#define CURRENT_MS 250
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -138,7 +138,7 @@ static bool turn_is_long(void)
 	return has_lasted(&since_ms,
 					  turn < pg_atomic_read_u64(&nodedb_shared->tickets_end) &&
 						  pg_atomic_read_u32(&nodedb_shared->caught_up),
-					  LONG_TURN_MS) &&
+					  FAR_BEHIND_MS) &&
 		   !stop_event_holds_process();
 }
 
@@ -154,7 +154,7 @@ static bool is_far_behind(void)
 
 	behind |= has_lasted(&slow_since_ms, slow, FAR_BEHIND_MS);
 	/* The report of a member that stands at the same commit is a little older than this node's. */
-	behind |= long_turn && other_member_is_ready(LONG_TURN_MS / 4);
+	behind |= long_turn && other_member_is_ready(CURRENT_MS);
 	behind &= (long_turn || catch_up_ms >= HEALTH_CAUGHT_UP_MS) &&
 			  other_member_is_ready(HEALTH_CAUGHT_UP_MS);
 	return behind;
