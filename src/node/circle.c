@@ -48,7 +48,7 @@ static void add_blockers(const NodeGroup *g, const CertifierReservation *ask, Ch
 	CertifierReservation r;
 
 	for (uint64_t i = 0; certifier_reservation(g->certifier, i, &r); i++)
-		if (txnid_compare(r.txn, ask->txn) != 0 && certifier_waits_for(g->certifier, ask->index, ask->keys, ask->n_keys, r.txn))
+		if (txnid_compare(r.txn, ask->txn) != 0 && certifier_waits_for(g->certifier, ask, r.txn))
 			(void) add(chain, r.txn);
 }
 

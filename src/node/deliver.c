@@ -316,7 +316,7 @@ void node__tell_owners(NodeGroup *g)
 	CertifierAdvisory l;
 
 	for (uint64_t i = 0; g->certifier != NULL && certifier_reservation(g->certifier, i, &r); i++)
-		if (r.since != 0 && !r.marker)
+		if (!r.marker && !certifier_is_waiting(g->certifier, r.txn))
 			tell_granted(g, r.txn);
 	for (uint64_t i = 0; g->certifier != NULL && certifier_advisory(g->certifier, i, &l); i++)
 		if (!certifier_lock_waits(g->certifier, l.session))

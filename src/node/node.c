@@ -550,7 +550,7 @@ bool node_reservation(const Node *n, NdGroupId group, uint64_t i, CertifierReser
 
 bool node_reservation_waits_for(const Node *n, NdGroupId group, const CertifierReservation *waiter, TxnId by)
 {
-	return certifier_waits_for(node__group(n, group)->certifier, waiter->index, waiter->keys, waiter->n_keys, by);
+	return certifier_waits_for(node__group(n, group)->certifier, waiter, by);
 }
 
 const Raft *node_raft(const Node *n, NdGroupId group)

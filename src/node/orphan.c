@@ -45,7 +45,7 @@ static bool is_contested(const NodeGroup *g, TxnId txn)
 	TxnId		blocker;
 
 	for (uint64_t i = 0; certifier_reservation(g->certifier, i, &waiter); i++)
-		if (waiter.since == 0 && waiter.txn.node != txn.node && certifier_waits_for(g->certifier, waiter.index, waiter.keys, waiter.n_keys, txn))
+		if (waiter.since == 0 && waiter.txn.node != txn.node && certifier_waits_for(g->certifier, &waiter, txn))
 			return true;
 	for (uint64_t i = 0; certifier_advisory(g->certifier, i, &lock); i++)
 		for (uint64_t at = 0; lock.waits && lock.session.node != txn.node && certifier_advisory_blocker(g->certifier, i, &at, &blocker);)

@@ -146,12 +146,12 @@ static void answer_reservation(NodeGroup *g, NdNodeId to, const RouteMessage *qu
 
 	if (g->stopped != NULL || node__is_remote(g) || node__judged_index(g) < question->index)
 		return;
-	/* An owner never waits, so a transaction that owns anything has been granted its keys. */
+	/* It may own older keys while it waits. */
+	if (certifier_is_waiting(g->certifier, question->txn))
+		return;
 	for (uint64_t i = 0; certifier_reservation(g->certifier, i, &r); i++)
 		if (txnid_compare(r.txn, question->txn) == 0)
 		{
-			if (r.since == 0)
-				return;
 			answer.kind = ROUTE_GRANTED;
 			answer.index = r.since;
 			break;

@@ -106,6 +106,8 @@ static ExecutorRow outer_executor_rows[] = {
 static ExecutorRow inner_executor_rows[] = {
 	/* Ends a drained node's session before a new transaction. */
 	{drain_exit_executor_start},
+	/* Keeps the roles that an extension's script reads unchanged. */
+	{extension_queries_executor_start},
 	/* Replicates an UPDATE of pg_database or pg_extension. */
 	{NULL, NULL, database_executor_finish},
 	/* Shows the real rows of remote tables to the queries inside a schema change. */
@@ -130,6 +132,7 @@ static ExecutorRow inner_executor_rows[] = {
 
 static PlannerHook *const inner_planner_rows[] = {
 	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
+	extension_queries_plan, /* keeps the roles that an extension's script reads unchanged */
 	xids_plan,				/* reports statements that rely on transaction IDs across nodes */
 	rewrite_plan,			/* turns identity columns into calls of nextval() */
 	read_deferred_plan,		/* confirms reads before an error leaves, and follows tuple IDs */
@@ -172,17 +175,18 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 	rights_object_access,	 /* refuses user code that would run with nodedb's privileges */
 	type_oids_object_access, /* ends binary upgrade mode before any other code sees it */
 	earlier_object_access,
-	function_calls_object_access, /* notes which function an expression is looking up */
-	index_notes_object_access,	  /* notes mutable functions during an index build */
-	whole_node_object_access,	  /* checks functions that need all tables on this node */
-	insert_batch_object_access,	  /* ends batching if a function may read the new rows */
-	read_object_access,			  /* notes functions that may read tables */
-	sequence_object_access,		  /* notes changed and dropped sequences */
-	ddl_touched_object_access,	  /* records and locks the objects that a command touches */
-	index_outdated_object_access, /* marks the indexes of a changed function */
-	role_local_object_access,	  /* marks roles that are created on this node only */
-	named_objects_object_access,  /* keeps values that name an object valid */
-	protect_object_access,		  /* refuses to drop nodedb's own objects */
+	function_calls_object_access,	 /* notes which function an expression is looking up */
+	index_notes_object_access,		 /* notes mutable functions during an index build */
+	whole_node_object_access,		 /* checks functions that need all tables on this node */
+	insert_batch_object_access,		 /* ends batching if a function may read the new rows */
+	read_object_access,				 /* notes functions that may read tables */
+	sequence_object_access,			 /* notes changed and dropped sequences */
+	ddl_touched_object_access,		 /* records and locks the objects that a command touches */
+	index_outdated_object_access,	 /* marks the indexes of a changed function */
+	role_local_object_access,		 /* marks roles that are created on this node only */
+	named_objects_object_access,	 /* keeps values that name an object valid */
+	extension_queries_object_access, /* keeps the roles that a script asks for unchanged */
+	protect_object_access,			 /* refuses to drop nodedb's own objects */
 };
 
 static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)

@@ -129,6 +129,7 @@ extern ExecutorHook catalog_guard_executor_run;
 extern ExecutorHook catalog_guard_executor_start;
 extern ExecutorHook database_executor_finish;
 extern ExecutorHook drain_exit_executor_start;
+extern ExecutorHook extension_queries_executor_start;
 extern ExecutorHook foreign_executor_run;
 extern ExecutorHook foreign_key_query_executor_start;
 extern ExecutorHook insert_batch_executor_run;
@@ -175,6 +176,7 @@ static inline PlannedStmt *planner_next(Query *query, const PlannerCall *call)
 	return (*call->next)(query, &inner);
 }
 
+extern PlannerHook extension_queries_plan;
 extern PlannerHook foreign_key_query_plan;
 extern PlannerHook index_notes_plan;
 extern PlannerHook pushdown_plan;
@@ -190,6 +192,7 @@ typedef void ObjectAccessHook(ObjectAccessType access, Oid catalog, Oid object, 
 							  void *arg);
 extern ObjectAccessHook catalog_guard_object_access;
 extern ObjectAccessHook ddl_touched_object_access;
+extern ObjectAccessHook extension_queries_object_access;
 extern ObjectAccessHook function_calls_object_access;
 extern ObjectAccessHook index_notes_object_access;
 extern ObjectAccessHook index_outdated_object_access;

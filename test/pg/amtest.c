@@ -37,6 +37,7 @@
 #include "apply/apply.h"
 #include "capture/compressed.h"
 #include "capture/parts.h"
+#include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -540,6 +541,7 @@ Datum amtest_utility(PG_FUNCTION_ARGS)
 	if (SPI_execute(sql, false, 0) < 0)
 		elog(ERROR, "utility command failed");
 	SPI_finish();
+	value_names_before_command();
 	writeset_utility(sql, strlen(sql));
 	PG_RETURN_VOID();
 }

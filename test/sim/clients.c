@@ -71,8 +71,9 @@ NdBlob *clients_encode(EntryKind kind, uint16_t flags, TxnId txn, uint64_t base,
 			nd_buf_varint(&buf, reads->rows[i].key);
 			nd_buf_varint(&buf, reads->rows[i].was);
 		}
+		/* A first byte of 1 would let an owner wait (entry.h), which checks.c does not model. */
 		for (uint32_t i = 0; i < pad; i++)
-			nd_buf_u8(&buf, (uint8_t) (txn.counter + i));
+			nd_buf_u8(&buf, kind == ENTRY_RESERVE && i == 0 ? 0 : (uint8_t) (txn.counter + i));
 		if (!buf.failed)
 			blob = nd_blob_new(buf.data, (uint32_t) buf.len);
 	}

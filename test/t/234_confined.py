@@ -10,7 +10,8 @@ from pathlib import Path
 from harness import Cluster, equal, long_test, main, poll, setup, test
 import replicas
 from cluster import BIN
-from scenario import SECONDS, Session, local, make, same_schema, wait_until_blocked
+from scenario import (SECONDS, Session, local, make, release, same_schema, stop_applier, stopped,
+                      wait_until_blocked)
 
 setup(nodes=3, scope="server")
 
@@ -60,23 +61,12 @@ def runs_beside(c, command, slow_node, undo):
     c.execute(1, undo)
 
 
-def await_reservation(c, session, node):
-    """A node publishes its reservations periodically, and a new name waits only for those."""
-    index = poll("the reservation", lambda: local(
-        c, session.node, "SELECT max(asked_at) FROM nodedb.reservations"
-        " WHERE pid = $1 AND group_id = 1", session.pid), SECONDS, 0.02)
-    poll("the reservation on node %d" % node, lambda: local(
-        c, node, "SELECT max(asked_at) FROM nodedb.reservations"
-        " WHERE asked_at = $1 AND group_id = 1", index), SECONDS, 0.02)
-
-
 def waits_for_build(c, command, outcome="ok", settings=()):
     """The command is the second schema change of its transaction, which has the schema lock."""
     with Session(c, 1, *settings) as build, Session(c, 2) as change:
         with closed_gate(c, 1):
             build.start(BUILD)
             await_gate(c, 1)
-            await_reservation(c, build, 2)
             change.start("COMMENT ON TABLE other IS 'first'; " + command)
             wait_until_blocked(c, change, build)
         equal((build.end(), change.end()), ("ok", outcome), command)
@@ -118,6 +108,61 @@ def changes_that_would_alter_the_replay_wait(c):
                     settings=["SET search_path = early, public"])
     c.execute(1, "DROP INDEX built; DROP TABLE early.t1, copied")
     same_schema(c)
+
+
+@test
+def a_build_that_starts_during_a_commit_waits_for_its_new_name(c):
+    with Session(c, 2, "SET nodedb.stop_at = 'before-propose'") as change, \
+            Session(c, 1, "SET search_path = early, public") as build:
+        change.start("CREATE FUNCTION early.abs(int) RETURNS int IMMUTABLE RETURN 7")
+        stopped(c, 2, "before-propose")
+        build.start("CREATE INDEX late ON t1 (abs(n))")
+        try:
+            wait_until_blocked(c, build, change)
+        finally:
+            release(c, 2, "before-propose")
+        equal((change.end(), build.end()), ("ok", "ok"))
+    c.execute(1, "DROP INDEX late; DROP FUNCTION early.abs")
+
+
+@test
+def values_of_a_builds_event_trigger_are_checked_at_its_commit(c):
+    make(c, "CREATE TABLE audit (v regclass); CREATE TABLE noted ();"
+         " CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql"
+         " AS $$BEGIN INSERT INTO audit VALUES (to_regclass('noted')); END$$;"
+         " CREATE EVENT TRIGGER note ON ddl_command_end WHEN TAG IN ('CREATE INDEX')"
+         " EXECUTE FUNCTION note()")
+    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as build:
+        build.start("CREATE INDEX audited ON t1 (n)")
+        stopped(c, 1, "before-propose")
+        c.execute(2, "ALTER TABLE noted RENAME TO renamed; CREATE TABLE noted ()")
+        release(c, 1, "before-propose")
+        equal(build.end(), "40001")
+    c.execute(1, "DROP FUNCTION note CASCADE; DROP TABLE audit, noted, renamed")
+
+
+@long_test
+def names_that_are_swapped_back_after_a_build_keep_their_meaning(c):
+    swap = "ALTER TABLE a RENAME TO x; ALTER TABLE b RENAME TO a; ALTER TABLE x RENAME TO b"
+    make(c, "CREATE TABLE a (); CREATE TABLE b (); CREATE TABLE job (v regclass, pad text)",
+         "CREATE TABLE wide AS SELECT n, repeat('x', 500) FROM generate_series(1, 9000) n")
+    c.wait_caught_up()
+    stop_applier(c, 2, "bulk-read")
+    with Session(c, 1) as writer:
+        writer.execute("BEGIN; CREATE INDEX ON wide (n); INSERT INTO job"
+                       " SELECT 'a', repeat('x', 1000) FROM generate_series(1, 5000)")
+        stopped(c, 2, "bulk-read")
+        stop_applier(c, 2, "")
+        c.execute(2, swap)
+        release(c, 2, "bulk-read")
+        poll("the replay", lambda: local(c, 2, "SELECT pg_relation_size('job') > 0") == "t")
+        c.execute(2, swap)
+        outcome = writer.start("COMMIT").end()
+    wanted = {"ok": "5000 5000", "40001": "0 0"}[outcome]
+    for node in c:
+        equal(c.value(node, "SELECT count(*) || ' ' || count(*) FILTER (WHERE v = 'a'::regclass)"
+                      " FROM job"), wanted, "node %d" % node)
+    c.execute(1, "DROP TABLE a, b, job, wide")
 
 
 @long_test

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Each database has its own schema lock, and commands on roles wait only for those they affect."""
 import time
+from pathlib import Path
 
 from harness import equal, fails, fixture, long_test, main, poll, setup, test
 import pq
@@ -117,6 +118,57 @@ def an_idle_migration_is_waited_for_visibly(c):
             "::interval", far.pid), SECONDS)
         idle.execute("COMMIT")
         equal((near.end(), far.end()), ("ok", "ok"))
+
+
+@test
+def a_migration_passes_an_older_one_that_waits_for_it(c):
+    with Client(c, 1, "shop") as older, Client(c, 2, "shop") as holder:
+        for number, more in enumerate(("", "CREATE SCHEMA more; DROP SCHEMA more;")):
+            older.execute("BEGIN; CREATE ROLE older%d" % number)
+            holder.execute("BEGIN; CREATE TABLE held%d (id int)" % number)
+            older.start("GRANT USAGE ON SCHEMA public TO guest; COMMIT" if more else
+                        "CREATE TABLE waited (id int); COMMIT")
+            wait_until_blocked(c, older, holder)
+            holder.execute(more + "COMMIT")
+            equal(older.end(), "ok")
+
+
+@test
+def a_wait_that_times_out_in_a_savepoint_leaves_the_queue(c):
+    with Client(c, 1, "shop") as holder, Client(c, 2, "shop") as waiter:
+        waiter.execute("BEGIN; CREATE ROLE gives_up; SAVEPOINT s")
+        holder.execute("BEGIN; CREATE TABLE in_the_way (id int)")
+        fails("55P03", waiter.execute, BRIEF + "; CREATE TABLE never (id int)")
+        waiter.execute("ROLLBACK TO s")
+        holder.execute("COMMIT")
+        holder.execute("SET lock_timeout = '10s'; CREATE TABLE afterward (id int)")
+        waiter.execute("CREATE TABLE at_last (id int); COMMIT")
+    equal(on_each(c, "SELECT count(*) FROM pg_roles WHERE rolname = 'gives_up'"), "1")
+
+
+@test
+def an_extensions_script_keeps_the_roles_that_it_uses(c):
+    directory = Path(c.value(1, "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'"),
+                     "extension")
+    control, script = directory / "nodedb_asks.control", directory / "nodedb_asks--1.sql"
+    make(c, "CREATE ROLE asked")
+    try:
+        control.write_text("default_version = '1'")
+        with Client(c, 1, "shop") as migration, Client(c, 2) as other:
+            for text in ("GRANT USAGE ON SCHEMA public TO asked",
+                         "SELECT FROM pg_roles WHERE rolname = 'asked'",
+                         "DO $$BEGIN IF to_regrole('asked') IS NULL THEN RETURN; END IF; END$$"):
+                script.write_text(text)
+                migration.execute("BEGIN; CREATE EXTENSION nodedb_asks")
+                equal(other.start(BRIEF + "; DROP ROLE asked").end(), "55P03", text)
+                migration.execute("ROLLBACK")
+            script.write_text("SELECT count(*) FROM pg_class")
+            migration.execute("BEGIN; CREATE EXTENSION nodedb_asks")
+            other.execute(PATIENT + "; DROP ROLE asked")
+            migration.execute("ROLLBACK")
+    finally:
+        control.unlink(missing_ok=True)
+        script.unlink(missing_ok=True)
 
 
 @long_test

@@ -553,7 +553,6 @@ static void checkpoint_of_an_older_version(void **state)
 	nd_buf_free(&buf);
 }
 
-/* The body of a RESERVE: an age that cannot be is no age, and no leave to wait. */
 static VerdictKind reserve_more(Certifier *c, uint64_t index, TxnId id, uint64_t a, uint64_t b)
 {
 	KitEntry	e = keys(id, index, a, b);
@@ -622,6 +621,30 @@ static void owners_wait_for_each_other(void **state)
 	certifier_destroy(c);
 }
 
+/* Owner 1 stands first and waits for owner 2. If owner 2 waited behind it, neither would get key 7. */
+static void owner_passes_its_waiters(void **state)
+{
+	Certifier  *c = create();
+	CertifierReservation last;
+
+	(void) state;
+	reserve(c, 1, ID(1, 1), 5, 0);
+	reserve(c, 2, ID(2, 2), 6, 0);
+	reserve(c, 3, ID(3, 3), 8, 0);
+	assert_int_equal(reserve_more(c, 4, ID(1, 1), 6, 7), VERDICT_QUEUED);
+	assert_int_equal(reserve_more(c, 5, ID(2, 2), 7, 8), VERDICT_QUEUED);
+	c = through_checkpoint(c);
+	assert_true(certifier_reservation(c, 4, &last));
+	assert_true(certifier_waits_for(c, &last, ID(3, 3)));
+	assert_false(certifier_waits_for(c, &last, ID(1, 1)));
+	cancel(c, 6, ID(3, 3));
+	assert_true(granted(c, 2, 0));
+	cancel(c, 7, ID(2, 2));
+	assert_true(granted(c, 1, 0));
+	certifier_destroy(c);
+}
+
+/* The body of a RESERVE: an age that cannot be is no age, and no leave to wait. */
 static void odd_bodies(void **state)
 {
 	static const struct
@@ -658,6 +681,7 @@ int main(void)
 		cmocka_unit_test(passed_by_an_earlier_owner),
 		cmocka_unit_test(owner_waits_at_its_place),
 		cmocka_unit_test(owners_wait_for_each_other),
+		cmocka_unit_test(owner_passes_its_waiters),
 		cmocka_unit_test(asks_again),
 		cmocka_unit_test(without_a_body_it_never_waits),
 		cmocka_unit_test(waiting_ends),

@@ -30,6 +30,8 @@
 
 static uint64_t first_seed = 1;
 static uint64_t n_seeds = 2500;
+static uint64_t owners_queued;
+static uint64_t waiters_passed;
 
 /* ---- the oracle ---- */
 
@@ -71,6 +73,7 @@ typedef struct OracleChunk
 typedef struct Oracle
 {
 	CertifierLimits limits;
+	bool		owners_wait;
 	OracleEntry entries[ENTRIES];	/* all that were ever remembered; those before `first` are evicted */
 	size_t		first;
 	size_t		n;
@@ -161,13 +164,42 @@ static uint64_t oracle_place(const Oracle *o, TxnId txn)
 	return UINT64_MAX;
 }
 
+static bool oracle_waits_for_owner(const Oracle *o, const KitEntry *e, TxnId owner)
+{
+	for (size_t i = 0; i < o->n_reserved; i++)
+		if (same_id(o->reserved[i].txn, owner) && oracle_waits_for(e, o->reserved[i].key))
+			return true;
+	return false;
+}
+
+static void oracle_enqueue(Oracle *o, const KitEntry *e, uint64_t index)
+{
+	uint64_t	place = oracle_place(o, e->txn) < index ? oracle_place(o, e->txn) : index;
+	size_t		at = o->n_waiting++;
+
+	for (; at > 0 && o->waiting[at - 1].index > place; at--)
+		o->waiting[at] = o->waiting[at - 1];
+	o->waiting[at] = (OracleWaiter) {*e, place};
+	owners_queued += place != index;
+}
+
+/* Release 0.6 passes no earlier waiter. Histories without waiting owners are judged by that rule. */
+static bool oracle_passes(const Oracle *o, TxnId txn, const OracleWaiter *w)
+{
+	bool		passes = o->owners_wait && oracle_waits_for_owner(o, &w->e, txn);
+
+	waiters_passed += passes;
+	return passes;
+}
+
 static bool oracle_wanted(const Oracle *o, const KitEntry *e, EntryKey key, Verdict *v)
 {
 	for (size_t i = 0; i < o->n_waiting; i++)
 	{
 		const OracleWaiter *w = &o->waiting[i];
 
-		if (same_id(w->e.txn, e->txn) || superseded(w->e.txn, e->txn) || w->index > oracle_place(o, e->txn) || !oracle_waits_for(&w->e, key))
+		if (same_id(w->e.txn, e->txn) || superseded(w->e.txn, e->txn) || w->index > oracle_place(o, e->txn) || !oracle_waits_for(&w->e, key) ||
+			oracle_passes(o, e->txn, w))
 			continue;
 		*v = (Verdict) {.kind = VERDICT_ABORT_RESERVED, .key = key.hash, .by_index = w->index, .by_txn = w->e.txn};
 		return true;
@@ -206,10 +238,10 @@ static void oracle_turn(Oracle *o, uint64_t index)
 		bool		blocked = false;
 
 		for (size_t j = 0; j < o->n_reserved; j++)
-			blocked |= oracle_waits_for(&w.e, o->reserved[j].key);
+			blocked |= !same_id(o->reserved[j].txn, w.e.txn) && oracle_waits_for(&w.e, o->reserved[j].key);
 		for (size_t j = 0; j < i; j++)
 			for (uint32_t k = 0; k < o->waiting[j].e.n_keys; k++)
-				blocked |= oracle_waits_for(&w.e, o->waiting[j].e.keys[k]);
+				blocked |= oracle_waits_for(&w.e, o->waiting[j].e.keys[k]) && !oracle_passes(o, w.e.txn, &o->waiting[j]);
 		if (blocked)
 			continue;
 		memmove(&o->waiting[i], &o->waiting[i + 1], (--o->n_waiting - i) * sizeof(w));
@@ -433,10 +465,10 @@ static Verdict oracle_judge(Oracle *o, uint64_t index, const KitEntry *e)
 		oracle_keys(o, e, &v);
 		if (e->kind == ENTRY_RESERVE)
 			oracle_end_waiting(o, e->txn, false);
-		if (v.kind == VERDICT_ABORT_RESERVED && e->waits && oracle_place(o, e->txn) == UINT64_MAX)
+		if (v.kind == VERDICT_ABORT_RESERVED && e->waits && (e->waits_as_owner || oracle_place(o, e->txn) == UINT64_MAX))
 		{
 			v.kind = VERDICT_QUEUED;
-			o->waiting[o->n_waiting++] = (OracleWaiter) {*e, index};
+			oracle_enqueue(o, e, index);
 		}
 	}
 
@@ -480,6 +512,7 @@ typedef struct History
 	uint32_t	incarnation[NODES + 1];
 	uint64_t	counter[NODES + 1];
 	uint64_t	n_hashes;
+	bool		owners_wait;	/* false: a history that release 0.6 could write */
 	uint64_t	chunk_index;	/* of the last CHUNK */
 	TxnId		chunk_txn;
 	uint64_t	position;		/* of the last MARKER */
@@ -545,6 +578,9 @@ static KitEntry random_entry(History *h)
 	uint64_t	roll = below(h, 100);
 
 	h->index += 1 + (below(h, 4) == 0 ? below(h, 3) : 0);
+	/* More RESERVEs, of fewer ids, so that several owners wait at once. */
+	if (h->owners_wait && roll < 30)
+		roll = 46;
 	e.kind = roll < 46 ? ENTRY_TXN : roll < 58 ? ENTRY_RESERVE : roll < 66 ? ENTRY_CHUNK : roll < 73 ? ENTRY_CANCEL : roll < 87 ? ENTRY_MARKER : ENTRY_OUTCOME;
 	if (e.kind == ENTRY_OUTCOME)
 		return random_outcome(h);
@@ -554,7 +590,7 @@ static KitEntry random_entry(History *h)
 	if (below(h, 12) == 0 && e.txn.incarnation > 0)
 		e.txn.incarnation--;
 	/* mostly new ids; else one of the last few, so that copies, later parts and outcomes of an id meet */
-	if (below(h, 2) == 0)
+	if (below(h, h->owners_wait ? 5 : 2) == 0)
 		h->counter[node]++;
 	e.txn.counter = 1 + h->counter[node] - below(h, h->counter[node] < 6 ? h->counter[node] + 1 : 6);
 	e.base = h->index - 1 > back ? h->index - 1 - back : 0;
@@ -566,6 +602,9 @@ static KitEntry random_entry(History *h)
 		e.waits = below(h, 4) > 0;
 		if (e.waits && below(h, 2) == 0)
 			e.age = 1 + below(h, 30);
+		e.waits_as_owner = h->owners_wait && e.waits && below(h, 4) > 0;
+		if (e.waits_as_owner)
+			e.flags = (uint16_t) h->index;
 	}
 	if (e.kind == ENTRY_MARKER)
 	{
@@ -621,6 +660,7 @@ static void history_start(History *h, uint64_t seed)
 	memset(h, 0, sizeof(*h));
 	nd_random_seed(&h->r, seed);
 	h->n_hashes = 1 + below(h, 1 + below(h, 60));
+	h->owners_wait = seed % 3 == 0;
 }
 
 static CertifierLimits random_limits(History *h)
@@ -803,6 +843,7 @@ static const char *run_history(uint64_t seed)
 
 	history_start(&h, seed);
 	o->limits = random_limits(&h);
+	o->owners_wait = h.owners_wait;
 	for (int node = 0; node <= NODES; node++)
 		o->incarnation[node] = -1;
 	if (certifier_create(o->limits, &c) != ND_OK || certifier_create(o->limits, &d) != ND_OK)
@@ -869,6 +910,8 @@ static void histories_against_the_oracle(void **state)
 		if (wrong != NULL)
 			fail_msg("seed %llu: %s", (unsigned long long) seed, wrong);
 	}
+	print_message("%llu owners queued, %llu waiters passed\n", (unsigned long long) owners_queued, (unsigned long long) waiters_passed);
+	assert_true(n_seeds < 500 || (owners_queued > 0 && waiters_passed > 0));
 }
 
 /* Every allocation of every entry fails once: the state's bytes are those before, and the entry can be given again. */

@@ -476,6 +476,45 @@ static void queued_reservations_are_granted_or_canceled(void **state)
 	assert_int_equal(kit_status(kit, 2, 2)->certifier.reservations, 0);
 }
 
+/* The keys that it owns already must not be taken for the grant. */
+static void a_waiting_owner_is_not_reported_as_granted(void **state)
+{
+	EntryKey key = {9, KEY_REL_EXCLUSIVE};
+	TxnId ids[2];
+	uint64_t index;
+	NdBlob *blob;
+	NdBuf buf;
+
+	(void) state;
+	start_cluster(4, 1);
+	for (int i = 0; i < 2; i++)
+	{
+		ids[i] = new_id(1);
+		propose_entry(1, ENTRY_RESERVE, ids[i], 9 + (uint64_t) i);
+		assert_int_equal(await_notice(NOTICE_VERDICT)->verdict.kind, VERDICT_COMMIT);
+	}
+	nd_buf_init(&buf);
+	assert_int_equal(entry_encode_header(&buf, ENTRY_RESERVE, 2, ids[1], route_of(1, 2).commit,
+										 &key, 1, NULL, 0),
+					 ND_OK);
+	nd_buf_varint(&buf, 0);
+	nd_buf_u8(&buf, 1);
+	blob = nd_blob_new(buf.data, (uint32_t) buf.len);
+	assert_int_equal(node_propose(node_of(1), 2, blob, PATIENCE), ND_OK);
+	nd_blob_unref(blob);
+	nd_buf_free(&buf);
+	assert_int_equal(await_notice(NOTICE_VERDICT)->verdict.kind, VERDICT_QUEUED);
+	index = hosts[1].last[NOTICE_VERDICT].index;
+	node_ask_reservation(node_of(1), 2, ids[1], index);
+	run_ticks(5);
+	assert_int_equal(kit->nodes[1].turns + hosts[1].counts[NOTICE_WAIT_ENDED], 0);
+	propose_entry(1, ENTRY_CANCEL, ids[0], 0);
+	(void) await_notice(NOTICE_VERDICT);
+	node_ask_reservation(node_of(1), 2, ids[1], index);
+	run_ticks(5);
+	assert_int_equal(kit->nodes[1].turns, 1);
+}
+
 /* Returns true once the schema change owns the key of group 2. */
 static bool ask_again(TxnId schema_change, bool queues)
 {
@@ -987,6 +1026,7 @@ int main(void)
 		TEST(a_snapshot_without_rows_fails_no_request),
 		TEST(requests_are_answered_when_the_rows_go),
 		TEST(queued_reservations_are_granted_or_canceled),
+		TEST(a_waiting_owner_is_not_reported_as_granted),
 		TEST(a_deadlock_through_remote_groups_is_broken),
 		TEST(a_deadlock_without_a_queue_is_broken),
 		TEST(a_decision_answers_a_request_without_local_parts),

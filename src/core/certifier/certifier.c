@@ -822,9 +822,14 @@ bool certifier_reservation(const Certifier *c, uint64_t i, CertifierReservation 
 	return true;
 }
 
-bool certifier_waits_for(const Certifier *c, uint64_t index, const EntryKey *keys, uint64_t n_keys, TxnId by)
+bool certifier_waits_for(const Certifier *c, const CertifierReservation *ask, TxnId by)
 {
-	return certifier__queue_waits_for(&c->reservations, index, keys, n_keys, by);
+	return certifier__queue_waits_for(&c->reservations, ask, by);
+}
+
+bool certifier_is_waiting(const Certifier *c, TxnId txn)
+{
+	return certifier__queue_find(&c->reservations, txn) != NULL;
 }
 
 bool certifier_advisory(const Certifier *c, uint64_t i, CertifierAdvisory *out)

@@ -128,8 +128,10 @@ typedef struct CertifierReservation
 	uint64_t	n_keys;
 } CertifierReservation;
 bool		certifier_reservation(const Certifier *c, uint64_t i, CertifierReservation *out);
-/* Would a RESERVE with these keys and this place in the line wait for `by`, because it owns one of them, or wants one and stands before it? */
-bool		certifier_waits_for(const Certifier *c, uint64_t index, const EntryKey *keys, uint64_t n_keys, TxnId by);
+/* Would a RESERVE with this id, these keys and this place in the line wait for `by`, because it owns one of them, or wants one and stands before it? */
+bool		certifier_waits_for(const Certifier *c, const CertifierReservation *ask, TxnId by);
+/* Whether the id stands in the line. It may own other keys at the same time. */
+bool		certifier_is_waiting(const Certifier *c, TxnId txn);
 /* The i-th record of an advisory lock: somebody has it or waits for it. false: there are no more. */
 typedef struct CertifierAdvisory
 {

@@ -200,9 +200,9 @@ void		certifier__reservations_fence(Reservations *r, NdNodeId node, uint32_t inc
 #define CERTIFIER_WAITING_KEYS_MAX 65536
 
 const Waiter *certifier__queue_find(const Reservations *r, TxnId txn);
-/* The first in the line, before the place `before`, that conflicts; NULL: none. Those of txn itself and of older incarnations of its node do not count. */
+/* The first in the line, before the place `before`, that conflicts; NULL: none. Those of txn itself, of older incarnations of its node, and those that wait for txn do not count. */
 const Waiter *certifier__queue_conflict(const Reservations *r, EntryKey key, TxnId txn, uint64_t before);
-bool		certifier__queue_waits_for(const Reservations *r, uint64_t index, const EntryKey *keys, uint64_t n_keys, TxnId by);
+bool		certifier__queue_waits_for(const Reservations *r, const CertifierReservation *ask, TxnId by);
 bool		certifier__queue_has_room(const Reservations *r, uint32_t n_keys);
 /* Room for one more: next_keys is made, for its keys. */
 NdStatus	certifier__queue_reserve(Reservations *r, TxnId txn, uint32_t n_keys);

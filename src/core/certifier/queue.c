@@ -20,6 +20,8 @@
  *    owner changes nothing.
  * 7. An owner waits if its RESERVE says so (entry.h). It stands in the line at its own place, and others count it once as an owner and once as a waiter. Two such
  *    owners can deadlock, so 3 does not hold for them: their host must find the cycle and end one.
+ * 8. An id passes the waiters that wait for its own keys, because they cannot have their turn before it ends. Only the waiters of 7 can stand before such an owner, so
+ *    this changes no verdict in a log without them.
  */
 #include "../base/mutant.h"
 #include "certifier_int.h"
@@ -65,6 +67,17 @@ static bool waits_for_owner(const Reservations *r, const Waiter *w, TxnId owner)
 	return false;
 }
 
+/* Invariant 8. */
+static bool lets_pass(const Reservations *r, const Waiter *w, TxnId txn)
+{
+	return waits_for_owner(r, w, txn) && !MUTANT(CERTIFIER_QUEUE_HOLDS_OWNER);
+}
+
+static bool blocks(const Reservations *r, const Waiter *earlier, const Waiter *later)
+{
+	return waiters_conflict(earlier, later) && !lets_pass(r, earlier, later->txn);
+}
+
 const Waiter *certifier__queue_find(const Reservations *r, TxnId txn)
 {
 	for (uint64_t i = 0; i < r->n_waiting; i++)
@@ -81,18 +94,19 @@ const Waiter *certifier__queue_conflict(const Reservations *r, EntryKey key, Txn
 
 		if (txnid_compare(w->txn, txn) == 0 || (w->txn.node == txn.node && w->txn.incarnation < txn.incarnation))
 			continue;
-		if (key_in(w, key))
+		if (key_in(w, key) && !lets_pass(r, w, txn))
 			return w;
 	}
 	return NULL;
 }
 
-bool certifier__queue_waits_for(const Reservations *r, uint64_t index, const EntryKey *keys, uint64_t n_keys, TxnId by)
+bool certifier__queue_waits_for(const Reservations *r, const CertifierReservation *ask, TxnId by)
 {
 	const Waiter *w = certifier__queue_find(r, by);
+	bool		is_ahead = w != NULL && w->index < ask->index && !lets_pass(r, w, ask->txn);
 
-	for (uint64_t i = 0; i < n_keys; i++)
-		if (certifier__reservations_owns(r, by, keys[i]) || (w != NULL && w->index < index && key_in(w, keys[i])))
+	for (uint64_t i = 0; i < ask->n_keys; i++)
+		if (certifier__reservations_owns(r, by, ask->keys[i]) || (is_ahead && key_in(w, ask->keys[i])))
 			return true;
 	return false;
 }
@@ -131,9 +145,9 @@ void certifier__queue_push(Reservations *r, TxnId txn, uint64_t index, uint64_t 
 	r->next_keys = NULL;
 	w->blockers = certifier__reservations_count(r, txn, w->keys, n_keys, index);
 	for (uint64_t i = 0; i < at && !MUTANT(CERTIFIER_QUEUE_OVERTAKES); i++)
-		w->blockers += waiters_conflict(&r->waiting[i], w);
+		w->blockers += blocks(r, &r->waiting[i], w);
 	for (uint64_t i = at + 1; i <= r->n_waiting; i++)
-		r->waiting[i].blockers += waiters_conflict(w, &r->waiting[i]);
+		r->waiting[i].blockers += blocks(r, w, &r->waiting[i]);
 	r->n_waiting++;
 	r->waiting_keys += n_keys;
 }
@@ -143,7 +157,7 @@ static void leaves(Reservations *r, uint64_t at)
 	Waiter	   *w = &r->waiting[at];
 
 	for (uint64_t i = at + 1; i < r->n_waiting; i++)
-		if (waiters_conflict(w, &r->waiting[i]))
+		if (blocks(r, w, &r->waiting[i]))
 			r->waiting[i].blockers--;
 	r->waiting_keys -= w->n_keys;
 	nd_free(w->keys);
@@ -172,9 +186,14 @@ void certifier__queue_fence(Reservations *r, NdNodeId node, uint32_t incarnation
 
 void certifier__queue_owner_ends(Reservations *r, const Owner *owner)
 {
+	Waiter	   *own = (Waiter *) certifier__queue_find(r, owner->txn);
+
 	for (uint64_t i = 0; i < r->n_waiting; i++)
 		if (waits_for_owner(r, &r->waiting[i], owner->txn))
 			r->waiting[i].blockers--;
+	/* If the keys expire while their id waits, it no longer passes those that have waited for them. */
+	for (const Waiter *w = r->waiting; own != NULL && w < own; w++)
+		own->blockers += waiters_conflict(w, own) && lets_pass(r, w, owner->txn);
 }
 
 void certifier__queue_before_gain(Reservations *r, TxnId txn)

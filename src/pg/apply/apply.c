@@ -13,7 +13,6 @@
 #include "apply_internal.h"
 #include "visits.h"
 #include "capture/parts.h"
-#include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "state/replica/held_rows.h"
 #include "shmem.h"
@@ -417,7 +416,6 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	if (apply_ahead && !apply_prepares && parts_groups() > 1)
 		not_ahead("a schema change that spans several data groups");
 	flush(a);
-	value_names_check_resolved();
 	show(a, NULL);
 	close_tables(a->open, false);
 	PopActiveSnapshot();

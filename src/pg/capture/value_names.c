@@ -99,7 +99,7 @@ typedef struct Resolved
 static struct
 {
 	LocalTransactionId lxid; /* of the transaction that watches */
-	HTAB *objects;			 /* a set of Resolved, in TopTransactionContext */
+	HTAB *objects;			 /* a set of Resolved, in TopTransactionContext; NULL if empty */
 } reader;
 
 void (*value_names_require_replicated)(Oid catalog, Oid object) = NULL;
@@ -407,27 +407,37 @@ void value_names_before_command(void)
 	forget_latest();
 }
 
+void value_names_after_command(void)
+{
+	value_names_check();
+	for (int i = writer.settled_count; value_names_are_used() && i < list_length(writer.uses); i++)
+		((Use *) list_nth(writer.uses, i))->within_command = false;
+}
+
 /* ---- the bulk applier ---- */
 
 static bool is_watching(void)
 {
-	return reader.objects != NULL && reader.lxid == pg_lxid(MyProc);
+	return reader.lxid == pg_lxid(MyProc) && reader.lxid != InvalidLocalTransactionId;
 }
 
 void value_names_watch_resolved(void)
 {
-	reader.objects = hash_table_create("nodedb resolved names", 8, sizeof(Resolved),
-									   sizeof(Resolved), TopTransactionContext);
+	reader.objects = NULL;
 	reader.lxid = pg_lxid(MyProc);
 }
 
 void value_names_note_resolved(const NameCatalog *catalog, Oid object, const char *name, Oid schema)
 {
-	if (is_watching())
-		(void) hash_search(reader.objects,
-						   &(Resolved){{catalog->relation, object},
-									   define_name(catalog, name, schema).fingerprint},
-						   HASH_ENTER, NULL);
+	if (!is_watching())
+		return;
+	if (reader.objects == NULL)
+		reader.objects = hash_table_create("nodedb resolved names", 8, sizeof(Resolved),
+										   sizeof(Resolved), TopTransactionContext);
+	(void) hash_search(
+		reader.objects,
+		&(Resolved){{catalog->relation, object}, define_name(catalog, name, schema).fingerprint},
+		HASH_ENTER, NULL);
 }
 
 void value_names_check_resolved(void)
@@ -435,7 +445,7 @@ void value_names_check_resolved(void)
 	HASH_SEQ_STATUS scan;
 	Resolved *resolved;
 
-	if (!is_watching())
+	if (!is_watching() || reader.objects == NULL)
 		return;
 	InvalidateCatalogSnapshot();
 	hash_seq_init(&scan, reader.objects);
@@ -452,7 +462,8 @@ void value_names_check_resolved(void)
 							   catalog->noun),
 					 errhint("Retry the transaction.")));
 	}
-	/* From a command on, the transaction's reservation keeps these names from changing. */
+	/* A command that follows values has reserved what keeps their names from changing. */
+	hash_destroy(reader.objects);
 	reader.objects = NULL;
 }
 

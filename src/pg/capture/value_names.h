@@ -42,14 +42,20 @@ extern void value_names_check(void);
 extern void value_names_before_command(void);
 /* The names of the roles that this call would check, as C strings. */
 extern List *value_names_unsettled_roles(void);
+/*
+ * Check before a record of a command's results is added. The command has reserved nothing for the
+ * values that it or its event triggers wrote, so these are checked again later.
+ */
+extern void value_names_after_command(void);
 
 /* ---- the bulk applier ---- */
 
 /*
  * A bulk applier resolves names before its turn, while other schema changes still commit. If two
  * objects swap their names and swap them back, only that applier can notice. It therefore remembers
- * what it resolves from the first call to the second, or to the end of its transaction. The second
- * call raises an error if a name now means something else. Make it at the turn, and before a command.
+ * what it resolves from the first call to the end of its transaction. The second call raises an error
+ * if a name now means something else, and forgets the names so far. Make it at the turn, and before a
+ * command.
  */
 extern void value_names_watch_resolved(void);
 extern void value_names_check_resolved(void);

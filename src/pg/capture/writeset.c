@@ -669,7 +669,6 @@ static bool all_read_rows_format_1(void)
 
 void writeset_utility(const char *data, Size len)
 {
-	value_names_before_command();
 	record_begin('X');
 	ws.has_utility = true;
 	ws.command_running = true;

@@ -17,8 +17,9 @@
  *    waits for it. The reservation lasts until the commit.
  * 2. The names that a transaction has created are the exception, because they are known only
  *    afterward. They are keys of its entry, which aborts if another transaction has reserved one.
- *    If its node shows a confined command, the transaction first reserves them, and so waits
- *    instead. A conflicting command that is too new to be shown makes it fail with 40001.
+ *    The transaction first reserves them, and so waits instead, if another object has one of the
+ *    names, or if its node shows a confined command. Otherwise a conflicting command has not found
+ *    an object by that name, and causes 40001 only if it is too new to be shown.
  * 3. A confined command never waits for the schema lock, also not at its commit. The holder of that
  *    lock can therefore wait for the command's tables.
  */
@@ -60,6 +61,7 @@ typedef struct Transaction
 {
 	LocalTransactionId lxid;
 	bool has_confined_command;
+	bool has_shared_name;
 	List *new_names; /* EntryKey *, in TopTransactionContext */
 } Transaction;
 
@@ -415,6 +417,15 @@ void confined_await_conflicts(const DdlCommand *c)
 
 /* ---- created names (invariant 2) ---- */
 
+static void note_name(List **keys, const ObjectAddress *object)
+{
+	Transaction *transaction = this_transaction();
+
+	confined_add_name_of(keys, object);
+	if (!transaction->has_shared_name)
+		transaction->has_shared_name = confined_name_is_shared(object);
+}
+
 void confined_note_command(const DdlCommand *c)
 {
 	Transaction *transaction = this_transaction();
@@ -424,11 +435,11 @@ void confined_note_command(const DdlCommand *c)
 	ListCell *cell;
 
 	foreach (cell, c->created)
-		confined_add_name_of(&keys, lfirst(cell));
+		note_name(&keys, lfirst(cell));
 	/* Other commands can rename an index, as ADD CONSTRAINT ... USING INDEX does. */
 	foreach (cell, c->altered)
 		if (renames || get_rel_relkind(((ObjectAddress *) lfirst(cell))->objectId) == RELKIND_INDEX)
-			confined_add_name_of(&keys, lfirst(cell));
+			note_name(&keys, lfirst(cell));
 	caller = MemoryContextSwitchTo(TopTransactionContext);
 	foreach (cell, keys)
 		confined_add_key(&transaction->new_names, ((EntryKey *) lfirst(cell))->hash,
@@ -447,7 +458,8 @@ void confined_at_xact(XactEvent event)
 	transaction = this_transaction();
 	if (transaction->new_names == NIL || !cluster_runs_0_7())
 		return;
-	if (transaction->has_confined_command || sees_confined_command())
+	if (transaction->has_confined_command || transaction->has_shared_name ||
+		sees_confined_command())
 		ddl_reserve_keys(transaction->new_names);
 	foreach (cell, transaction->new_names)
 		writeset_default_group_key(((EntryKey *) lfirst(cell))->hash,

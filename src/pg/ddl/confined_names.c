@@ -8,6 +8,8 @@
 
 #include "capture/writeset.h"
 
+#include "access/genam.h"
+#include "access/table.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
@@ -16,6 +18,7 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/scansup.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/varlena.h"
@@ -65,20 +68,74 @@ void confined_add_new_name(List **keys, Oid schema, const char *name)
 		add_name(keys, schema_name, name, CREATION_MODE);
 }
 
-void confined_add_name_of(List **keys, const ObjectAddress *object)
+/* Returns NULL unless the object is an existing relation, function or type. */
+static const char *name_of(const ObjectAddress *object, Oid *schema)
 {
 	Oid oid = object->objectId;
 	HeapTuple type;
 
-	if (object->classId == RelationRelationId && object->objectSubId == 0 &&
-		get_rel_name(oid) != NULL)
-		confined_add_new_name(keys, get_rel_namespace(oid), get_rel_name(oid));
-	else if (object->classId == ProcedureRelationId && get_func_name(oid) != NULL)
-		confined_add_new_name(keys, get_func_namespace(oid), get_func_name(oid));
-	else if (object->classId == TypeRelationId &&
-			 (type = SearchSysCacheCopy1(TYPEOID, ObjectIdGetDatum(oid))) != NULL)
-		confined_add_new_name(keys, ((Form_pg_type) GETSTRUCT(type))->typnamespace,
-							  NameStr(((Form_pg_type) GETSTRUCT(type))->typname));
+	if (object->classId == RelationRelationId && object->objectSubId == 0)
+	{
+		*schema = get_rel_namespace(oid);
+		return get_rel_name(oid);
+	}
+	if (object->classId == ProcedureRelationId)
+	{
+		*schema = get_func_namespace(oid);
+		return get_func_name(oid);
+	}
+	if (object->classId != TypeRelationId ||
+		(type = SearchSysCacheCopy1(TYPEOID, ObjectIdGetDatum(oid))) == NULL)
+		return NULL;
+	*schema = ((Form_pg_type) GETSTRUCT(type))->typnamespace;
+	return NameStr(((Form_pg_type) GETSTRUCT(type))->typname);
+}
+
+void confined_add_name_of(List **keys, const ObjectAddress *object)
+{
+	Oid schema;
+	const char *name = name_of(object, &schema);
+
+	if (name != NULL)
+		confined_add_new_name(keys, schema, name);
+}
+
+/* Counts to two at most. A row type does not count, because its relation does. */
+static int count_named(Oid catalog, Oid index, AttrNumber column, const char *name)
+{
+	Relation rel = table_open(catalog, AccessShareLock);
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple row;
+	int count = 0;
+
+	ScanKeyInit(&key, column, BTEqualStrategyNumber, F_NAMEEQ, CStringGetDatum(name));
+	scan = systable_beginscan(rel, index, true, NULL, 1, &key);
+	while (count < 2 && HeapTupleIsValid(row = systable_getnext(scan)))
+		count +=
+			catalog != TypeRelationId || !OidIsValid(((Form_pg_type) GETSTRUCT(row))->typrelid);
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return count;
+}
+
+bool confined_name_is_shared(const ObjectAddress *object)
+{
+	Oid schema;
+	const char *name = name_of(object, &schema);
+	const char *rest = name;
+	int count;
+
+	if (name == NULL || IsToastNamespace(schema))
+		return false;
+	/* All names that begin with the same word have one key. */
+	if (strlen(next_word(&rest)) != strlen(name))
+		return true;
+	count = count_named(RelationRelationId, ClassNameNspIndexId, Anum_pg_class_relname, name);
+	count += count_named(TypeRelationId, TypeNameNspIndexId, Anum_pg_type_typname, name);
+	count +=
+		count_named(ProcedureRelationId, ProcedureNameArgsNspIndexId, Anum_pg_proc_proname, name);
+	return count > 1;
 }
 
 /* ---- lookups ---- */

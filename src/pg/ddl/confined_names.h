@@ -17,6 +17,8 @@ extern void confined_add_key(List **keys, uint64 hash, uint8 mode);
 extern void confined_add_new_name(List **keys, Oid schema, const char *name);
 /* The same for an existing relation, type or function. Other objects add nothing. */
 extern void confined_add_name_of(List **keys, const ObjectAddress *object);
+/* Whether a lookup that has found another object can have the key of this object's name. */
+extern bool confined_name_is_shared(const ObjectAddress *object);
 
 /*
  * Add the lookups in a part of a raw statement: an expression, a RangeVar or an IndexElem, or a list

@@ -24,6 +24,7 @@
 #include "core/wire/wire.h"
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
@@ -115,6 +116,7 @@ take(NdBuf *buf, StringInfo out)
 static void
 append(StringInfo record)
 {
+	value_names_after_command();
 	writeset_utility(record->data, record->len);
 	pfree(record->data);
 }
@@ -172,6 +174,7 @@ ddl_record_command_with_oids(const char *text, Oid type_oids, const List *result
 	StringInfoData record;
 
 	encode_command(&record, text, NULL, NULL, type_oids, results);
+	value_names_before_command();
 	writeset_utility(record.data, record.len);
 	schema_version_will_change();
 	return record;

@@ -25,6 +25,7 @@
 #include "ddl/role/role_relay.h"
 #include "restriction.h"
 #include "results.h"
+#include "capture/value_names.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
@@ -474,6 +475,7 @@ ddl_apply(const char *data, Size len)
 	}
 	if (r.kind == DDL_RECORD_COMMAND)
 	{
+		value_names_check_resolved();
 		if (database_is_command_record(&r))
 		{
 			database_apply(&r, false);

@@ -60,6 +60,8 @@ typedef enum Subject
 	SETTINGS = 13			  /* a row of pg_db_role_setting */
 } Subject;
 
+#define SHARED_CATALOGS "the shared catalogs"
+
 typedef struct Keys
 {
 	List *list;
@@ -323,6 +325,7 @@ static void disown_shared_objects(Keys *keys, const char *name, const RoleSpec *
 			alter_database(keys, get_database_name(form->objid), true);
 		else
 			keys->needs_cluster = true;
+		add(keys, RESOURCE, SHARED_CATALOGS, CHANGES);
 		if (heir != NULL)
 			add(keys, ROLE_SHARED_OBJECTS, ddl_role_name(heir), CHANGES);
 	}
@@ -511,6 +514,8 @@ List *schema_keys_of_command(Node *stmt)
 	{
 		use_named_roles(&keys, stmt);
 		add_changes(&keys, stmt);
+		if (is_server_command(stmt))
+			add(&keys, RESOURCE, SHARED_CATALOGS, CHANGES);
 	}
 	return keys.needs_cluster ? schema_keys_of_cluster() : keys.list;
 }
@@ -520,6 +525,14 @@ List *schema_keys_of_cluster(void)
 	Keys keys = {0};
 
 	add_key(&keys, ddl_global_key(), GLOBAL_KEY_ALONE);
+	return keys.list;
+}
+
+List *schema_keys_of_shared_query(void)
+{
+	Keys keys = {0};
+
+	add(&keys, RESOURCE, SHARED_CATALOGS, USES);
 	return keys.list;
 }
 

@@ -30,6 +30,8 @@ extern bool schema_keys_need_database(Node *stmt);
 extern List *schema_keys_of_command(Node *stmt);
 /* The key that excludes all other schema changes. */
 extern List *schema_keys_of_cluster(void);
+/* The key that keeps all roles and databases unchanged, for code that may read any of them. */
+extern List *schema_keys_of_shared_query(void);
 /* The key of a resource that schema changes use one at a time. */
 extern List *schema_keys_of_resource(const char *name);
 

@@ -708,6 +708,9 @@ requests_granted(void *ctx, NdGroupId group, uint64_t index, TxnId txn)
 {
 	Waiting    *w = find_waiting(group, txn, HASH_FIND);
 
+	/* A late notice can concern an earlier wait of the same transaction. */
+	if (w != NULL && index < w->index)
+		return;
 	if (w == NULL || !awaits(w->slot, w->request))
 		orphans_suspect(group, txn);	/* its backend has gone on, or is gone */
 	else

@@ -78,6 +78,7 @@ static struct
 	uint16		reserves;		/* RESERVE entries proposed, for their sequence number */
 	int			reserve_level;	/* of the (sub)transaction that reserved first; 0: nothing is reserved */
 	bool		yields;			/* the newest RESERVE leaves the queue after YIELD_AFTER_MS */
+	NdGroupId	queued_in;		/* the newest RESERVE may still stand in this group's queue; 0: none does */
 	bool		local_write;
 	bool		schema_change;
 	bool		awaited;		/* it ends when the connected nodes show it */
@@ -470,8 +471,8 @@ submit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait)
 		header.failed = true;
 	if (wait != RESERVE_NO_WAIT)
 		nd_buf_varint(&header, 0);	/* no age limit */
-	if (wait >= RESERVE_WAIT && in_group[group].owns)
-		nd_buf_u8(&header, 1);	/* it waits although it is an owner */
+	if (wait >= RESERVE_WAIT)
+		nd_buf_u8(&header, 1);	/* it waits even if it is an owner, perhaps by a wait that it has given up */
 	commit_check(&header);
 	if (tx.reserve_level == 0)
 		tx.reserve_level = GetCurrentTransactionNestLevel();
@@ -479,6 +480,7 @@ submit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait)
 	tx.yields = wait == RESERVE_WAIT_YIELDING && deadlocks_are_detected(group) && tx.reserves < PG_UINT16_MAX / 4;
 	enter_log(group, base);
 	submit(ENTRY_RESERVE, group, &header, 0, 0);
+	tx.queued_in = group;
 	nd_buf_free(&header);
 }
 
@@ -506,8 +508,11 @@ commit_reserve(NdGroupId group, EntryKey *keys, uint32 n, ReserveWait wait)
 	{
 		if (nodedb_my_slot()->verdict.kind == VERDICT_ABORT_CANCELLED && slot_state(pg_atomic_read_u64(&nodedb_my_slot()->word)) == SLOT_REFUSED)
 			conflict_raise_refused(&nodedb_my_slot()->verdict, group);
+		if (slot_state(pg_atomic_read_u64(&nodedb_my_slot()->word)) == SLOT_REFUSED)
+			tx.queued_in = 0;
 		return false;
 	}
+	tx.queued_in = 0;
 	in_group[group].owns = true;
 	index = nodedb_my_slot()->index;
 	if (replicas_group_is_remote(group))
@@ -680,6 +685,7 @@ forget_id(void)
 	tx.counter = 0;
 	nodedb_my_slot()->counter = 0;
 	tx.reserve_level = 0;
+	tx.queued_in = 0;
 	commit_chunks_forget_id();
 }
 
@@ -711,6 +717,20 @@ commit_reserving(void)
 	return tx.reserve_level > 0 ? tx.counter : 0;
 }
 
+/* A RESERVE without keys ends the wait of the earlier one, and leaves the id its older keys. */
+static void
+leave_queue(void)
+{
+	NdGroupId	group = tx.queued_in;
+	NdBuf		header;
+
+	tx.queued_in = 0;
+	nd_buf_init(&header);
+	if (entry_encode_header(&header, ENTRY_RESERVE, ++tx.reserves, commit_txn_id(), routes_known_index(group), NULL, 0, NULL, 0) != ND_OK)
+		header.failed = true;
+	commit_tell(group, &header);
+}
+
 /*
  * As a lock does, what was reserved in a subtransaction ends with it. Reservations are an id's, and end together: so only when none is older; and an id that somebody was told stays.
  */
@@ -719,15 +739,15 @@ commit_subxact(SubXactEvent event)
 {
 	int			level = GetCurrentTransactionNestLevel();
 
-	if (tx.reserve_level < level)
-		return;
-	if (event == SUBXACT_EVENT_COMMIT_SUB)
+	if (event == SUBXACT_EVENT_COMMIT_SUB && tx.reserve_level >= level)
 		tx.reserve_level = level - 1;
-	else if (event == SUBXACT_EVENT_ABORT_SUB && tx.told_groups == 0)
+	else if (event == SUBXACT_EVENT_ABORT_SUB && tx.reserve_level >= level && tx.told_groups == 0)
 	{
 		abandon();
 		forget_id();
 	}
+	else if (event == SUBXACT_EVENT_ABORT_SUB && tx.queued_in != 0)
+		leave_queue();
 }
 
 /* ---- the outcome of another transaction ---- */

@@ -1,0 +1,74 @@
+/*
+ * extension_queries.c: keeps roles and databases unchanged once an extension's script asks for them.
+ *
+ * Every node runs the script, and a node that was down runs it after all that committed while the
+ * command was open. A script that tests whether a role exists must get the origin's answer there.
+ *
+ * Invariants:
+ * 1. Only a script that asks takes the key. Most scripts do not, and a client may well create one of
+ *    those in one database while its migration of another database has created a role.
+ * 2. The key is reserved when the query is planned, which precedes its snapshot in READ COMMITTED.
+ *    A cached plan reserves it at the query's start.
+ */
+#include "ddl.h"
+#include "reserve.h"
+#include "schema_keys.h"
+
+#include "hooks.h"
+#include "util/process_mode.h"
+
+#include "access/transam.h"
+#include "catalog/catalog.h"
+#include "commands/extension.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+
+static bool is_in_script_at_origin(void)
+{
+	return unlikely(creating_extension) && !apply_active && ddl_is_running();
+}
+
+static void reserve_shared_catalogs(void)
+{
+	ddl_reserve_keys(schema_keys_of_shared_query());
+	AcceptInvalidationMessages();
+}
+
+static void note_plan(const PlannedStmt *plan)
+{
+	ListCell *cell;
+
+	foreach (cell, plan->relationOids)
+		if (IsSharedRelation(lfirst_oid(cell)))
+			reserve_shared_catalogs();
+}
+
+PlannedStmt *extension_queries_plan(Query *query, PlannerCall *call)
+{
+	PlannedStmt *plan = planner_next(query, call);
+
+	if (is_in_script_at_origin())
+		note_plan(plan);
+	return plan;
+}
+
+void extension_queries_executor_start(QueryDesc *query, const ExecutorCall *call)
+{
+	if (is_in_script_at_origin())
+		note_plan(query->plannedstmt);
+	executor_next(query, call);
+}
+
+/* Functions such as to_regrole() and has_table_privilege() read the caches, which have no hook. */
+void extension_queries_object_access(ObjectAccessType access, Oid catalog, Oid object, int subid,
+									 void *arg)
+{
+	const char *name;
+
+	if (access != OAT_FUNCTION_EXECUTE || !is_in_script_at_origin() ||
+		object >= FirstNormalObjectId)
+		return;
+	name = get_func_name(object);
+	if (name != NULL && (strstr(name, "role") != NULL || strstr(name, "_privilege") != NULL))
+		reserve_shared_catalogs();
+}
