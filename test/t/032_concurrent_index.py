@@ -572,4 +572,95 @@ def unnamed_index_is_named_as_by_postgresql(c):
 	equal(names[1], names[0])
 
 
+# ---- indexes that only some nodes have ----
+
+def indexes(c, i, prefix):
+	return local(c, i, "SELECT string_agg(indexrelid::regclass::text, ' ' ORDER BY indexrelid::regclass::text COLLATE \"C\")"
+				 " FROM pg_index WHERE starts_with(indrelid::regclass::text, $1)", prefix)
+
+
+def partitioned(c, name):
+	make(c, "CREATE TABLE {0} (id int NOT NULL, v int NOT NULL) PARTITION BY LIST (id); CREATE TABLE {0}1 PARTITION OF {0} FOR VALUES IN (1)".format(name))
+
+
+def cancel_reindex(c, node, index):
+	with Session(c, node) as session:
+		def run():
+			session.start("REINDEX INDEX CONCURRENTLY " + index)
+			poll("the new index", lambda: local(c, node, "SELECT to_regclass($1)", index + "_ccnew"), SECONDS)
+			c.execute(node, "SELECT pg_cancel_backend($1)", session.pid)
+			equal(session.end(), "57014")
+		waiting_for(c, node, run)
+
+
+@test
+def index_is_not_used_until_its_build_has_ended(c):
+	partitioned(c, "ub")
+	make(c, "CREATE INDEX ub_only ON ONLY ub (v, id)")
+	with built(c, "CREATE INDEX CONCURRENTLY ub_new ON ub1 (v)") as session:
+		for sql in ("COMMENT ON INDEX ub_new IS 'x'", "ALTER INDEX ub_new RENAME TO ub_final", "ALTER INDEX ub_new SET (fillfactor = 50)",
+					"ALTER INDEX ub_only ATTACH PARTITION ub_new", "CREATE INDEX ON ub (v)", "ALTER TABLE ub1 CLUSTER ON ub_new",
+					"ALTER TABLE ub1 ADD UNIQUE USING INDEX ub_new", "ALTER TABLE ub1 REPLICA IDENTITY USING INDEX ub_new",
+					"CREATE TABLE ub_copy (LIKE ub1 INCLUDING ALL)", "CREATE INDEX IF NOT EXISTS ub_new ON ub1 (v)",
+					"CREATE VIEW ub_view AS SELECT pg_relation_size('ub_new')"):
+			fails("55006", c.execute, 2, sql)
+		c.execute(2, "ALTER TABLE ub ALTER v TYPE bigint")
+		fails("55006", c.execute, 3, "COMMENT ON INDEX ub_new IS 'x'")
+		release(c, 1, "index-built")
+		equal(session.end(), "ok")
+	for i in c:
+		c.execute(i, "COMMENT ON INDEX ub_new IS 'x'")
+	make(c, "CREATE INDEX ON ub (v)")
+	for i in c:
+		equal(local(c, i, "SELECT relispartition FROM pg_class WHERE relname = 'ub_new'"), "t")
+
+
+@test
+def leftover_of_reindex_is_neither_attached_nor_copied(c):
+	partitioned(c, "ul")
+	make(c, "CREATE INDEX ul_v ON ul1 (v)", "REINDEX INDEX CONCURRENTLY ul_v", "COMMENT ON INDEX ul_v IS 'x'")
+	cancel_reindex(c, 3, "ul_v")
+	make(c, "TRUNCATE ul", "ALTER TABLE ul ALTER v TYPE bigint", "DROP INDEX ul_v")
+	fails("55006", c.execute, 3, "CREATE INDEX ON ul (v)")
+	make(c, "CREATE INDEX ON ul (v)", "CREATE TABLE ul2 (LIKE ul1 INCLUDING INDEXES)", "INSERT INTO ul VALUES (1, 7)")
+	equal(indexes(c, 3, "ul"), "ul1_v_idx ul2_v_idx ul_v_ccnew ul_v_idx")
+	equal(local(c, 3, "SELECT pg_relation_size('ul_v_ccnew') = pg_relation_size('ul1_v_idx')"), "t")
+	c.execute(3, "DROP INDEX ul_v_ccnew")
+	c.wait_caught_up()
+	for i in c:
+		equal(indexes(c, i, "ul"), "ul1_v_idx ul2_v_idx ul_v_idx")
+
+
+@test
+def build_of_a_renamed_table_leaves_nothing(c):
+	make(c, "CREATE TABLE ur (v int)")
+	with built(c, "CREATE INDEX CONCURRENTLY ur_new ON ur (v)") as session:
+		c.execute(2, "ALTER TABLE ur RENAME TO ur_renamed")
+		release(c, 1, "index-built")
+		equal(session.end(), "55000")
+	nowhere(c, "ur_new")
+
+
+@long_test
+def node_that_was_down_ignores_its_own_indexes(c):
+	partitioned(c, "ud")
+	make(c, "CREATE INDEX ud_v ON ud1 (v)", "CREATE TABLE ud2 (LIKE ud)", "CREATE TABLE ud3 (LIKE ud)")
+	cancel_reindex(c, 3, "ud_v")
+	c.execute(3, "SET nodedb.replicate_ddl = off; CREATE INDEX ud_mine ON ud2 (v); CREATE INDEX ud_taken ON ud3 (id)")
+	c.stop(3)
+	for sql in ("DROP INDEX ud_v", "CREATE INDEX ON ud (v)", "ALTER TABLE ud ATTACH PARTITION ud2 FOR VALUES IN (2)",
+				"CREATE INDEX IF NOT EXISTS ud_taken ON ud3 (v)", "SELECT nodedb.create_distributed_table('ud3', 'id', shards => 2)"):
+		c.execute(1, sql)
+	with built(c, "CREATE INDEX CONCURRENTLY ud_new ON ud1 (v, id)") as session:
+		c.execute(2, "ALTER TABLE ud ALTER v TYPE bigint")
+		release(c, 1, "index-built")
+		equal(session.end(), "ok")
+	c.start(3)
+	c.wait_ready()
+	c.wait_caught_up()
+	equal(set(indexes(c, 3, "ud").split()) ^ set(indexes(c, 1, "ud").split()), {"ud_v_ccnew", "ud_mine"})
+	c.execute(3, "DROP INDEX ud_v_ccnew, ud_mine")
+	same_schema(c)
+
+
 main()

@@ -6,6 +6,7 @@
  */
 #include "access_method.h"
 
+#include "index_unshared.h"
 #include "placement.h"
 
 #include "access/htup_details.h"
@@ -59,7 +60,10 @@ void ddl_switch_access_method(Oid relid, bool replicated)
 	{
 		SetSecurityLabel(&table, PLACEMENT_PROVIDER, NULL);
 		foreach (cell, indexes)
+		{
 			forget_dependency(lfirst_oid(cell));
+			index_unshared_unmark(lfirst_oid(cell));
+		}
 	}
 	foreach (cell, getOwnedSequences(relid))
 		CacheInvalidateRelcacheByRelid(lfirst_oid(cell));

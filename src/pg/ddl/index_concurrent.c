@@ -29,7 +29,7 @@
  * with an entry): they make the index at 3's place in the log. The session is warned of the latter.
  *
  * Invariants:
- * 1. Until 3 the index is each node's own: no verdict and no other command depends on it, and it goes with its table.
+ * 1. Until 3 the index is each node's own: no verdict and no other command depends on it (index_unshared.c), and it goes with its table.
  * 2. Nobody waits for the builder: to the applier it is a reader, and is ended like one when it stands in the way of a schema change. It begins again.
  * 3. Behind 3 the index is there and valid on every node: a replica that meets one that is not valid, because its builder is not done, builds it again (replay.c),
  *    and a builder whose row is gone leaves the index alone.
@@ -42,6 +42,7 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 #include "index_digest.h"
+#include "index_unshared.h"
 #include "row_access.h"
 #include "session_settings.h"
 #include "sharded.h"
@@ -1015,6 +1016,8 @@ static void drop_here(const Build *b, bool unwanted)
 		LockRelationOid(table, ShareUpdateExclusiveLock);
 	ObjectAddressSet(index, RelationRelationId, index_here(b));
 	MemoryContextSwitchTo(b->context); /* the deletion commits and starts transactions */
+	/* A replicated command may have taken the name. Builders of 0.6 leave no mark. */
+	unwanted &= index_unshared_is_build(index.objectId) || !cluster_runs_0_7();
 	if (OidIsValid(index.objectId) && (unwanted || !is_valid_here(b)))
 	{
 		ObjectAddresses *objects = new_object_addresses();
@@ -1047,6 +1050,45 @@ static void clean_up(const Build *b, bool unwanted)
 		drop_here(&leftover, false);
 	}
 	MemoryContextSwitchTo(b->context);
+}
+
+static void look_whether_wanted(void *arg)
+{
+	Build *b = arg;
+
+	b->gone = internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+							"node_id = $3 AND state <> 'unwanted'",
+							ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name),
+									  ARGUMENT_INT4(nodedb_shared->self)),
+							1) == 0;
+}
+
+/* Drop the unwanted indexes that their rows no longer identify, because something was renamed. */
+static void drop_strays(MemoryContext context)
+{
+	List *strays = NIL;
+	ListCell *lc;
+
+	begin();
+	MemoryContextSwitchTo(context);
+	foreach (lc, index_unshared_builds())
+	{
+		Build *b = palloc0(sizeof(Build));
+
+		b->context = context;
+		b->schema = get_namespace_name(get_rel_namespace(lfirst_oid(lc)));
+		b->table = get_rel_name(IndexGetRelation(lfirst_oid(lc), true));
+		b->name = get_rel_name(lfirst_oid(lc));
+		if (b->schema != NULL && b->table != NULL && b->name != NULL)
+			session_internal(look_whether_wanted, b);
+		MemoryContextSwitchTo(context);
+		if (b->gone)
+			strays = lappend(strays, b);
+	}
+	commit();
+	foreach (lc, strays)
+		drop_here(lfirst(lc), true);
+	MemoryContextSwitchTo(context);
 }
 
 /* What names mean to the requesting role, and with its rights; what PostgreSQL evaluates behind that it evaluates as the table's owner. */
@@ -1258,6 +1300,7 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 {
 	Build b = {.context = context};
 
+	index_unshared_in_builder = true;
 	for (;;)
 	{
 		MemoryContextReset(b.context);
@@ -1269,6 +1312,7 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 		if (b.gone)
 		{
 			clean_up(&b, true);
+			drop_strays(b.context);
 			in_own_transaction(remove_own_row, &b);
 			continue;
 		}

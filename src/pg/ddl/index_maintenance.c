@@ -23,6 +23,7 @@
 #include "ddl_internal.h"
 #include "index_concurrent.h"
 #include "index_outdated.h"
+#include "index_unshared.h"
 
 #include "hooks.h"
 #include "state/member/cluster_version.h"
@@ -115,7 +116,7 @@ static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
 	Oid table = IndexGetRelation(index, true);
 	FormData_pg_class form;
 
-	if (!nodedb_pg_class(table, &form) || !get_index_isvalid(index))
+	if (!nodedb_pg_class(table, &form) || !get_index_isvalid(index) || index_is_unshared(index))
 		return InvalidOid;
 	switch (stmt->kind)
 	{
@@ -306,7 +307,7 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 		Oid index = lfirst_oid(cell);
 
 		if (get_rel_relkind(index) != RELKIND_INDEX || ddl_relation_scope(index) != DDL_CLUSTER ||
-			get_index_isclustered(index) ||
+			get_index_isclustered(index) || index_is_unshared(index) ||
 			!object_ownercheck(RelationRelationId, index, GetUserId()))
 			continue;
 		run_schema_change(psprintf("ALTER TABLE %s CLUSTER ON %s",

@@ -10,6 +10,7 @@
  * 2. All renaming happens in the command's transaction.
  */
 #include "ddl_internal.h"
+#include "index_unshared.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
 
@@ -161,7 +162,8 @@ static void add_candidate(List **found, Oid classid, Oid objid, Oid schema, cons
 		return;
 	r = palloc(sizeof(Renamed));
 	ObjectAddressSet(r->object, classid, objid);
-	if (ddl_object_scope(&r->object) != DDL_NODE ||
+	if ((ddl_object_scope(&r->object) != DDL_NODE &&
+		 !(classid == RelationRelationId && index_is_unshared(objid))) ||
 		OidIsValid(getExtensionOfObject(classid, objid)))
 		return;
 	r->schema = schema;

@@ -20,6 +20,7 @@
 #include "index_match.h"
 #include "index_order.h"
 #include "index_outdated.h"
+#include "index_unshared.h"
 #include "session_settings.h"
 #include "names.h"
 #include "ddl/role/role_relay.h"
@@ -242,9 +243,17 @@ run_with_digests(void *arg)
 }
 
 static void
+run_with_shared_indexes(void *arg)
+{
+	const Command *command = arg;
+
+	index_unshared_replay(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_with_digests, arg);
+}
+
+static void
 run_in_index_order(void *arg)
 {
-	index_order_run(((Command *) arg)->results, run_with_digests, arg);
+	index_order_run(((Command *) arg)->results, run_with_shared_indexes, arg);
 }
 
 static void

@@ -20,11 +20,12 @@ typedef enum DdlResultKind
 	RESULT_SETTING = 7,		/* name of a setting; its value */
 	RESULT_USER_CODE = 8,	/* both empty: the command builds an index that runs user code */
 	RESULT_FOLDS_UNUSED =
-		9,					/* both empty: only index builds need values of user code (folding.h) */
-	RESULT_SCRIPT = 10,		/* both empty: the records of a script's event triggers follow */
-	RESULT_SCRIPT_STEP = 11 /* empty; when the command runs in that script (extension_script.c) */
+		9,				/* both empty: only index builds need values of user code (folding.h) */
+	RESULT_SCRIPT = 10, /* both empty: the records of a script's event triggers follow */
+	RESULT_SCRIPT_STEP = 11, /* empty; when the command runs in that script (extension_script.c) */
+	RESULT_NO_ADOPTION = 12	 /* both empty: this IF NOT EXISTS does not end a concurrent build */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_SCRIPT_STEP
+#define RESULT_KIND_MAX RESULT_NO_ADOPTION
 
 typedef struct DdlResult
 {

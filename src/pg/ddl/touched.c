@@ -10,6 +10,7 @@
 #include "ddl_internal.h"
 #include "catalog_rows.h"
 #include "definitions.h"
+#include "index_unshared.h"
 #include "names.h"
 #include "preexisting.h"
 #include "table_locks.h"
@@ -75,6 +76,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
 		names_note_created(classid, objid);
+	if (classid == RelationRelationId && subid == 0)
+		index_unshared_object_access(access, objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
 	if (access == OAT_POST_CREATE)
@@ -103,6 +106,8 @@ ddl_touched_begin(DdlCommand *c)
 {
 	DdlCommand *outer = current;
 
+	if (c != NULL && c->scope == DDL_CLUSTER)
+		index_unshared_begin(c);
 	current = c;
 	return outer;
 }
@@ -161,6 +166,8 @@ check_dependencies(const ObjectAddress *object)
 		ObjectAddressSubSet(on, form->refclassid, form->refobjid, form->refobjsubid);
 		if (form->deptype != DEPENDENCY_EXTENSION && !IsPinnedObject(on.classId, on.objectId) && ddl_object_scope(&on) == DDL_NODE && !is_of_command(&on))
 			refuse_dependency(object, &on);
+		if (on.classId == RelationRelationId && !(object->classId == RelationRelationId && index_is_unshared(object->objectId)))
+			index_unshared_refuse(on.objectId);
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -270,6 +277,7 @@ finish_node(DdlCommand *c)
 			CommandCounterIncrement();	/* one object may have been reported twice */
 		}
 	}
+	index_unshared_finish_local(c);
 }
 
 static void
@@ -279,6 +287,7 @@ finish_cluster(DdlCommand *c)
 	List	   *names = NIL;
 	ListCell   *lc;
 
+	index_unshared_finish(c);
 	foreach(lc, c->created)
 	{
 		ObjectAddress *object = lfirst(lc);

@@ -21,6 +21,7 @@
 #include "ddl/branches.h"
 #include "ddl/ddl.h"
 #include "ddl/gather.h"
+#include "ddl/index_unshared.h"
 #include "ddl/sharded.h"
 #include "ddl/type_oids.h"
 #include "shards.h"
@@ -241,6 +242,7 @@ check_indexes(const Sharding *p)
 					   "Shard by columns that are part of the primary key and of every unique index, or add the columns to those indexes.");
 		if (!index->indisvalid)
 			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop or rebuild the index.");
+		index_unshared_refuse(lfirst_oid(lc));
 		ReleaseSysCache(tuple);
 	}
 	table_close(rel, NoLock);
@@ -626,6 +628,8 @@ shard(text *table, char *column, ArrayType *groups)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("shards can be changed only in a replicated database of a cluster, and only on all nodes at once")));
+	if (apply_active && p.column != NULL)
+		index_unshared_drop_all(p.relid);
 	ddl_shards_check(&p);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
