@@ -258,6 +258,26 @@ def holder_is_cut_off(c):
              lambda: "has lost its advisory locks" in c.log(1), SECONDS)
 
 
+@long_test
+def a_holder_that_wrote_nothing_cannot_commit_either(c):
+    c.lead(1, 2)
+    for cut, restore, wanted in (c.pause, lambda: c.resume(1), "40001"), (c.isolate, c.heal, "57P03"):
+        with Session(c, 1) as holder, Session(c, 2) as next_one:
+            holder.execute("BEGIN; SELECT pg_advisory_xact_lock(1)")
+            next_one.start("SELECT pg_advisory_lock(1)")
+            shows(c, ["1 exclusive 1", "1 exclusive 2?"], 2)
+            cut(1)
+            try:
+                holder.start("COMMIT")
+                equal(next_one.end(LOST), "ok")
+                if wanted == "57P03":
+                    holder.end()
+            finally:
+                restore()
+            equal(holder.end(), wanted)
+        c.wait_ready()
+
+
 @test
 def holder_dies(c):
     """With its server: the lock is free when that comes back, or after ten seconds."""

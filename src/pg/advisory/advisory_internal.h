@@ -20,13 +20,19 @@ extern bool cluster_is_meant(void);
  * error, after which the session does not hold the lock.
  */
 extern bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token);
+
+typedef enum Release
+{
+	RELEASE_DONE,	 /* the session has held the locks until now */
+	RELEASE_LOST,	 /* the other nodes had already released them */
+	RELEASE_PENDING, /* it is not in the log yet, so either may be true */
+} Release;
+
 /*
  * Release locks. `others` says that the session keeps some locks. With `wait`, this returns once
  * other nodes can acquire the locks. Without it, this never raises an error.
- *
- * Returns false if the session had already lost the locks.
  */
-extern bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait);
+extern Release cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait);
 /* Record that a transaction's log entry has released all of the session's locks. */
 extern void cluster_has_none(void);
 /* Get the lock session and its last request number. Returns false if it holds no lock. */

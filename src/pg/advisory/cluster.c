@@ -291,14 +291,14 @@ static void confirm_async_releases(void)
 	forget_owed();
 }
 
-bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
+Release cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 {
-	volatile bool lost = false;
+	volatile Release result = RELEASE_PENDING;
 
 	if (!wait)
 	{
 		release_async(locks, n, others);
-		return true;
+		return RELEASE_PENDING;
 	}
 	PG_TRY();
 	{
@@ -321,7 +321,8 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 			lock_sessions_set(mine.id.counter, false);
 			done = end_session(&mine, &was_lost);
 		}
-		lost = was_lost;
+		if (done)
+			result = was_lost ? RELEASE_LOST : RELEASE_DONE;
 		if (!done)
 			release_async(locks, n, others); /* completes when there is a quorum again */
 		else if (!others)
@@ -337,7 +338,7 @@ bool cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
-	return !lost;
+	return result;
 }
 
 /* ---- acquiring locks ---- */

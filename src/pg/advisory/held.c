@@ -16,7 +16,9 @@
 #include "advisory_internal.h"
 
 #include "hooks.h"
+#include "node/locks.h"
 #include "session/commit.h"
+#include "session/conflict.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
 #include "util/own_locks.h"
@@ -194,17 +196,17 @@ static EntryKey *remove_unheld(uint32 *n)
 	return locks;
 }
 
-static bool release_unheld(bool wait)
+static Release release_unheld(bool wait)
 {
 	uint32 n;
 	EntryKey *locks = remove_unheld(&n);
-	bool had_them = true;
+	Release result;
 
 	if (locks == NULL)
-		return true;
-	had_them = cluster_give_back(locks, n, held_count() > 0, wait);
+		return RELEASE_DONE;
+	result = cluster_give_back(locks, n, held_count() > 0, wait);
 	pfree(locks);
-	return had_them;
+	return result;
 }
 
 bool held_unlock(EntryKey lock)
@@ -218,7 +220,7 @@ bool held_unlock(EntryKey lock)
 	if (h == NULL || h->of_session == 0)
 		return true;
 	h->of_session--;
-	if (release_unheld(true))
+	if (release_unheld(true) != RELEASE_LOST)
 		return true;
 	ereport(WARNING, (errmsg("the advisory lock was lost before it was released"),
 					  errdetail("This node was disconnected from the other nodes.")));
@@ -278,11 +280,20 @@ static bool get_commit_locks(EntryLocks *locks)
 	return true;
 }
 
-/* Release a transaction's locks when it proposes no entry. The local locks remain until it ends. */
+/*
+ * Release a transaction's locks when it proposes no entry. The local locks remain until it ends.
+ * A successful commit tells the client that it has held the locks all the time.
+ */
 static void release_before_commit(void)
 {
+	Release result;
+
 	end_level(1, false);
-	(void) release_unheld(true);
+	result = release_unheld(true);
+	if (result == RELEASE_LOST)
+		conflict_raise_refused(&(Verdict){.kind = VERDICT_ABORT_UNLOCKED}, NODE_LOCK_GROUP);
+	if (result == RELEASE_PENDING)
+		commit_raise_failed(ND_NOQUORUM);
 }
 
 /* The transaction's log entry has already released its locks. */
