@@ -261,7 +261,8 @@ def holder_is_cut_off(c):
 @long_test
 def a_holder_that_wrote_nothing_cannot_commit_either(c):
     c.lead(1, 2)
-    for cut, restore, wanted in (c.pause, lambda: c.resume(1), "40001"), (c.isolate, c.heal, "57P03"):
+    faults = (c.pause, lambda: c.resume(1), "40001"), (c.isolate, c.heal, "57P03")
+    for cut, restore, wanted in faults:
         with Session(c, 1) as holder, Session(c, 2) as next_one:
             holder.execute("BEGIN; SELECT pg_advisory_xact_lock(1)")
             next_one.start("SELECT pg_advisory_lock(1)")

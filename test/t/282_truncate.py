@@ -186,6 +186,103 @@ def a_schema_change_gives_up_its_reservation_for_a_truncate(c):
     same_rows(c, "TABLE raced0", [("1",)])
 
 
+# Each command only reads the table, or refers to it.
+READERS = [
+    "CREATE VIEW {0}_v AS SELECT * FROM {0}",
+    "CREATE TABLE {0}_t (LIKE {0})",
+    "CREATE FUNCTION {0}_f() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM {0}_view'",
+    "CREATE FUNCTION {0}_g() RETURNS bigint RETURN (SELECT count(*) FROM {0})",
+    "CREATE TABLE {0}_as AS TABLE {0}_view",
+    "CREATE OR REPLACE VIEW {0}_old AS SELECT id FROM {0}",
+    "CREATE POLICY one ON {0}_other USING (id IN (SELECT id FROM {0}))",
+    "CREATE RULE one AS ON DELETE TO {0}_other DO ALSO DELETE FROM {0}",
+    "CREATE SEQUENCE {0}_s OWNED BY {0}.id",
+    "CREATE PUBLICATION {0} FOR TABLE {0}",
+]
+
+
+def wait_until_queued(c, session, table):
+    query = ("SELECT 1 FROM pg_locks WHERE pid = $1 AND relation::regclass::text = $2"
+             " AND NOT granted")
+    poll("a wait for " + table, lambda: local(c, session.node, query, session.pid, table), SECONDS)
+
+
+def migrate_beside_readers(c, table, locks, readers):
+    make(c, ("CREATE TABLE {0} (id int); CREATE VIEW {0}_view AS TABLE {0};"
+             "CREATE TABLE {0}_other (id int);"
+             "CREATE VIEW {0}_old AS SELECT 1 AS id").format(table))
+    with Session(c, 1) as holder, Session(c, 2) as waiter:
+        for number, reader in enumerate(readers):
+            holder.execute("BEGIN; %s %s" % (locks[number % len(locks)], table))
+            waiter.start(reader.format(table))
+            wait_until_queued(c, waiter, table)
+            holder.start("CREATE INDEX ON %s (id); COMMIT" % table)
+            equal((holder.end(), waiter.end()), ("ok", "ok"), reader)
+
+
+@test
+def a_command_that_reads_a_table_waits_without_the_schema_lock(c):
+    migrate_beside_readers(c, "source", ["TRUNCATE", "LOCK TABLE"], READERS[:3])
+
+
+@long_test
+def all_such_commands_do(c):
+    migrate_beside_readers(c, "origin", ["TRUNCATE"], READERS)
+    with Session(c, 1) as holder, Session(c, 2, "SET lock_timeout = '5s'") as other:
+        holder.execute("BEGIN; TRUNCATE origin")
+        other.execute("CREATE VIEW above AS TABLE origin_view;"
+                      "CREATE VIEW shadowed AS WITH origin AS (SELECT 1) TABLE origin")
+        other.execute("SET lock_timeout = '100ms'")
+        equal(outcome(other, "CREATE VIEW impatient AS TABLE origin"), "55P03")
+        equal(outcome(other, "CREATE FUNCTION bad() RETURNS int LANGUAGE sql AS 'SELEC'"), "42601")
+        holder.execute("COMMIT")
+
+
+@long_test
+def a_table_is_locked_while_a_command_waits_for_the_schema_lock(c):
+    make(c, "CREATE TABLE taken (id int)")
+    for command in "ALTER TABLE taken ADD n int", "CREATE VIEW of_taken AS TABLE taken":
+        with Session(c, 1) as holder, Session(c, 2) as waiter, Session(c, 2) as first:
+            first.execute("BEGIN; CREATE TABLE first%d ()" % len(command))
+            waiter.start(command)
+            poll("the wait for the schema lock", lambda: local(
+                c, 2, "SELECT 1 FROM pg_locks WHERE pid = $1 AND locktype = 'advisory'"
+                " AND NOT granted", waiter.pid), SECONDS)
+            holder.execute("BEGIN; TRUNCATE taken")
+            first.execute("COMMIT")
+            wait_until_queued(c, waiter, "taken")
+            holder.start("CREATE INDEX ON taken (id); COMMIT")
+            equal((holder.end(), waiter.end()), ("ok", "ok"), command)
+
+
+@test
+def a_restarted_sequence_is_locked_on_all_nodes(c):
+    make(c, "CREATE TABLE numbered (id serial)")
+    with Session(c, 1) as holder, Session(c, 3) as waiter:
+        for call, wanted in (("nextval('numbered_id_seq')", "2"),
+                             ("setval('numbered_id_seq', 9)", "9")):
+            holder.execute("BEGIN; TRUNCATE numbered RESTART IDENTITY")
+            equal(holder.value("INSERT INTO numbered DEFAULT VALUES RETURNING id"), "1")
+            waiter.start("SELECT " + call)
+            wait_until_queued(c, waiter, "numbered_id_seq")
+            holder.execute("COMMIT")
+            equal((waiter.end(), waiter.rows), ("ok", [(wanted,)]))
+
+
+@test
+def a_refresh_commits_while_indexes_are_being_renamed(c):
+    make(c, "CREATE TABLE base (id int PRIMARY KEY); CREATE MATERIALIZED VIEW copied AS TABLE base;"
+            "CREATE UNIQUE INDEX copied_id ON copied (id); INSERT INTO base VALUES (1)")
+    with Session(c, 1) as holder, Session(c, 3) as waiter:
+        holder.execute("BEGIN; REFRESH MATERIALIZED VIEW copied")
+        waiter.start("ALTER INDEX base_pkey RENAME TO base_key;"
+                     "ALTER INDEX copied_id RENAME TO copied_key")
+        wait_until_queued(c, waiter, "copied")
+        holder.start("COMMIT")
+        equal((holder.end(), waiter.end()), ("ok", "ok"))
+    same_rows(c, "TABLE copied", [("1",)])
+
+
 @test
 def an_older_snapshot_sees_the_refreshed_rows(c):
     make(c, "CREATE MATERIALIZED VIEW drawn AS SELECT random() FROM generate_series(1, 3)")
@@ -261,6 +358,28 @@ def subscribe_to_truncations(c, group):
 @long_test
 def a_subscription_truncates(c):
     subscribe_to_truncations(c, 1)
+
+
+@long_test
+def a_subscription_truncates_a_parent_and_then_a_partition(c):
+    make(c, "CREATE TABLE tree (id int) PARTITION BY LIST (id);"
+            "CREATE TABLE leaf PARTITION OF tree FOR VALUES IN (1);"
+            "CREATE TABLE rest PARTITION OF tree DEFAULT")
+    with c.connect(1, database=untidy.DATABASE) as source:
+        source.execute("CREATE TABLE tree (id int); CREATE TABLE leaf (id int);"
+                       "CREATE PUBLICATION tree FOR TABLE tree, leaf")
+        source.execute("SELECT pg_create_logical_replication_slot('tree', 'pgoutput')")
+        c.execute(1, "CREATE SUBSCRIPTION tree CONNECTION '%s' PUBLICATION tree"
+                     " WITH (create_slot = off, copy_data = off)" % c.dsn(1, untidy.DATABASE))
+        c.execute(2, "SELECT pg_create_logical_replication_slot('seen', 'test_decoding')")
+        source.execute("TRUNCATE tree; INSERT INTO tree VALUES (2); TRUNCATE leaf")
+        poll("the row", lambda: c.value(2, "SELECT max(id) FROM tree") == "2", SECONDS)
+        c.execute(1, "DROP SUBSCRIPTION tree")
+    c.execute(2, "CHECKPOINT")
+    equal(changes(c, 2), ["table public.tree, public.leaf, public.rest: TRUNCATE: (no-flags)",
+                          "table public.rest: INSERT: id[integer]:2",
+                          "table public.leaf: TRUNCATE: (no-flags)"])
+    c.execute(2, "SELECT pg_drop_replication_slot('seen')")
 
 
 @long_test

@@ -11,15 +11,16 @@
  *    reservations of earlier groups while it waits.
  * 3. Nothing is reserved for a role that may not run the command (privileges.c), or for a command
  *    that has nothing to do on up-to-date catalogs.
- * 4. A command does not keep new table locks while it waits for its schema keys, and it asks for
- *    them before its tables only if they were busy. Either wait could cause a deadlock that a
- *    single server would not have.
+ * 4. A command does not keep new table locks while it waits for its schema keys, and a transaction's
+ *    first command keeps those keys only briefly while it waits for a table. Either wait could cause
+ *    a deadlock that a single server would not have. That time doubles, so the command cannot starve.
  * 5. A command that waits for the migrations of other databases lets later requests pass now and
  *    then. They may come from a client that has one of those migrations open.
  */
 #include "reserve.h"
 #include "confined.h"
 #include "ddl.h"
+#include "read_locks.h"
 #include "schema_keys.h"
 #include "table_locks.h"
 
@@ -36,6 +37,7 @@
 
 #include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -374,15 +376,24 @@ bool ddl_changes_schema(void)
 
 /* ---- commands ---- */
 
+typedef struct Acquisition
+{
+	DdlCommand *command;
+	ReadLocks reads;
+	int patience_ms; /* for a table, while the command holds its schema keys */
+} Acquisition;
+
 /* Returns false if a conflicting schema change is open. */
 static bool lock_and_try_to_reserve(void *arg)
 {
-	DdlCommand *c = arg;
+	Acquisition *acquisition = arg;
+	DdlCommand *c = acquisition->command;
 	List *relids;
 	GroupKey *keys;
 	uint32 n;
 
 	(void) ddl_lock_relations(c);
+	read_locks_take(&acquisition->reads);
 	confined_decide(c); /* the tables may have been filled during the wait */
 	keys = missing_keys(c, missing_schema_keys(c), &n, &relids);
 	return ddl_try_queue(c, relids) && reserve_keys(keys, n, RESERVE_NO_WAIT);
@@ -416,9 +427,86 @@ static bool reserve_unless_truncated(void *arg)
 	return true;
 }
 
-/* Take the next locks or keys. Returns true if the command must be classified again. */
-static bool acquire_missing(DdlCommand *c)
+/* The names may mean other relations after the wait for the schema keys. */
+static void lock_current_relations(void *arg)
 {
+	Acquisition *acquisition = arg;
+	DdlCommand *c = acquisition->command;
+
+	AcceptInvalidationMessages();
+	if (ddl_locks_relations(c))
+	{
+		ddl_classify(c);
+		if (c->scope != DDL_CLUSTER || !ddl_may_reserve(c))
+			return;
+		(void) ddl_lock_relations(c);
+	}
+	read_locks_take(&acquisition->reads);
+}
+
+/* Returns false if a table stays busy. The caller then waits for it without the schema keys. */
+static bool reserve_and_try_to_lock(void *arg)
+{
+	Acquisition *acquisition = arg;
+	int timeout_ms = LockTimeout;
+	volatile bool locked = false;
+
+	if (ddl_locks_relations(acquisition->command))
+		reserve_for(acquisition->command);
+	else
+		(void) queue_and_reserve(acquisition->command);
+	if (timeout_ms == 0 || timeout_ms > acquisition->patience_ms)
+		LockTimeout = acquisition->patience_ms;
+	PG_TRY();
+	{
+		locked =
+			subtransaction_try(lock_current_relations, subtransaction_is_lock_failure, acquisition);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = timeout_ms;
+	}
+	PG_END_TRY();
+	if (!locked && acquisition->patience_ms <= INT_MAX / 2)
+		acquisition->patience_ms *= 2;
+	return locked;
+}
+
+static bool lock_reads_and_release(void *reads)
+{
+	read_locks_take(reads);
+	return false;
+}
+
+/* A transaction that has reserved something cannot release single keys. */
+static bool may_give_up_keys(void)
+{
+	return cluster_runs_0_7() && commit_reserving() == 0;
+}
+
+static void acquire_keys_and_tables(Acquisition *acquisition)
+{
+	if (subtransaction_keep_if(lock_and_try_to_reserve, acquisition))
+		return;
+	/* Sharding has timeouts of its own (table_locks.c). */
+	if (may_give_up_keys() && !IsA(acquisition->command->stmt, CallStmt))
+		(void) subtransaction_keep_if(reserve_and_try_to_lock, acquisition);
+	else
+		reserve_for(acquisition->command);
+}
+
+/* This repeats by itself, because classifying the command again would lock what it reads. */
+static void acquire_keys_and_reads(Acquisition *acquisition)
+{
+	do
+		(void) subtransaction_keep_if(lock_reads_and_release, &acquisition->reads);
+	while (!subtransaction_keep_if(reserve_and_try_to_lock, acquisition));
+}
+
+/* Take the next locks or keys. Returns true if the command must be classified again. */
+static bool acquire_missing(Acquisition *acquisition)
+{
+	DdlCommand *c = acquisition->command;
 	uint32 n;
 	List *schema_keys;
 	List *relids;
@@ -432,10 +520,16 @@ static bool acquire_missing(DdlCommand *c)
 	confined_decide(c);
 	confined_await_conflicts(c);
 	schema_keys = missing_schema_keys(c);
+	if (schema_keys != NIL && !c->fresh && may_give_up_keys())
+		acquisition->reads = read_locks_find(c->stmt);
 	if (schema_keys != NIL && ddl_locks_relations(c))
 	{
-		if (!subtransaction_keep_if(lock_and_try_to_reserve, c))
-			reserve_for(c);
+		acquire_keys_and_tables(acquisition);
+		return true;
+	}
+	if (schema_keys != NIL && (acquisition->reads.names != NIL || acquisition->reads.query != NULL))
+	{
+		acquire_keys_and_reads(acquisition);
 		return true;
 	}
 	if (ddl_lock_relations(c))
@@ -450,11 +544,13 @@ static bool acquire_missing(DdlCommand *c)
 
 void ddl_classify_and_reserve(DdlCommand *c)
 {
+	Acquisition acquisition = {.command = c, .patience_ms = Max(1, DeadlockTimeout / 4)};
+
 	ddl_classify(c);
 	while (nodedb_replicate_ddl && (c->scope == DDL_CLUSTER || c->retry_fresh))
 	{
 		session_before_utility();
-		if (!acquire_missing(c))
+		if (!acquire_missing(&acquisition))
 			break;
 		AcceptInvalidationMessages();
 		c->fresh = true;

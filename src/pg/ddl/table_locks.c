@@ -20,6 +20,7 @@
 #include "locks/owner.h"
 #include "locks/tables.h"
 #include "locks/upgrade.h"
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
@@ -64,6 +65,22 @@ static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 	return Max(ShareRowExclusiveLock, AlterTableGetLockLevel(stmt->cmds));
 }
 
+/*
+ * The keys of unique values depend on the index's name, but a plain reader has none. Its commit must
+ * not wait for the reservation, because the renaming transaction may need one of its locks next.
+ * PostgreSQL also accepts ALTER INDEX for the table itself, which then has one of the two names.
+ */
+static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
+{
+	char *table = get_rel_name(relid);
+	bool is_index = stmt->renameType == OBJECT_INDEX && table != NULL &&
+					strcmp(table, stmt->relation->relname) != 0 &&
+					strcmp(table, stmt->newname) != 0;
+
+	return is_index && cluster_runs_0_7() && !replicas_are_partial() ? ExclusiveLock
+																	 : AccessExclusiveLock;
+}
+
 LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 {
 	LOCKMODE mode = ddl_lock_mode(c->stmt);
@@ -84,6 +101,8 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 		case T_CreateTrigStmt:
 		case T_AlterSeqStmt:
 			return ShareRowExclusiveLock;
+		case T_RenameStmt:
+			return rename_mode((RenameStmt *) c->stmt, relid);
 		case T_RefreshMatViewStmt:
 			return ((RefreshMatViewStmt *) c->stmt)->concurrent ? ExclusiveLock : mode;
 		default:

@@ -35,6 +35,7 @@
 #include "util/subtransaction.h"
 
 #include "access/table.h"
+#include "catalog/dependency.h"
 #include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
@@ -56,6 +57,7 @@ typedef struct Targets
 {
 	Node *stmt;
 	List *relids;	  /* the replicated relations, in the order in which PostgreSQL locks them */
+	List *sequences;  /* the replicated sequences that it restarts */
 	bool has_storage; /* one of them has rows of its own */
 	bool has_local;	  /* it also names a permanent node-local relation */
 	bool fails;		  /* PostgreSQL is going to refuse it */
@@ -143,6 +145,19 @@ static List *find_refreshed(const RefreshMatViewStmt *stmt)
 	return may_refresh(relid) ? list_make1_oid(relid) : NIL;
 }
 
+static List *find_restarted(const List *relids)
+{
+	List *sequences = NIL;
+	const ListCell *table;
+	ListCell *cell;
+
+	foreach (table, relids)
+		foreach (cell, getOwnedSequences(lfirst_oid(table)))
+			if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
+				sequences = lappend_oid(sequences, lfirst_oid(cell));
+	return sequences;
+}
+
 static Targets find_targets(Node *stmt)
 {
 	List *all = IsA(stmt, TruncateStmt) ? find_truncated((TruncateStmt *) stmt)
@@ -163,6 +178,8 @@ static Targets find_targets(Node *stmt)
 		else
 			targets.has_local |= form.relpersistence == RELPERSISTENCE_PERMANENT;
 	}
+	if (IsA(stmt, TruncateStmt) && ((TruncateStmt *) stmt)->restart_seqs)
+		targets.sequences = find_restarted(targets.relids);
 	return targets;
 }
 
@@ -176,7 +193,8 @@ static void lock_targets(const Targets *targets)
 	LOCKMODE mode = is_concurrent(targets->stmt) ? ExclusiveLock : AccessExclusiveLock;
 	ListCell *cell;
 
-	foreach (cell, targets->relids)
+	/* The locks of the sequences make nextval() wait, and keep the nodes from taking new leases. */
+	foreach (cell, list_concat_copy(targets->relids, targets->sequences))
 		(void) table_locks_acquire(lfirst_oid(cell), mode, TABLE_LOCK_QUEUE);
 }
 
@@ -184,11 +202,13 @@ static void lock_targets(const Targets *targets)
 static bool lock_and_confirm(void *arg)
 {
 	const Targets *targets = arg;
+	Targets current;
 
 	lock_targets(targets);
 	read_know_schema();
 	AcceptInvalidationMessages();
-	if (!equal(find_targets(targets->stmt).relids, targets->relids))
+	current = find_targets(targets->stmt);
+	if (!equal(current.relids, targets->relids) || !equal(current.sequences, targets->sequences))
 		return false;
 	lock_targets(targets); /* locks go by name, and a partition may have been renamed */
 	return true;
@@ -252,15 +272,31 @@ static List *take_targets(Oid relid)
 	return list_append_unique_oid(relids, relid);
 }
 
-/* A subscription does not say which partitioned tables it truncates, but it has locked them. */
-static List *with_locked_ancestors(Relation rel)
+/*
+ * A subscription does not say which partitioned tables it truncates. It keeps their locks until the
+ * commit, but has them open only during the one TRUNCATE.
+ */
+static bool is_being_truncated(Oid relid)
+{
+	Relation rel;
+	bool is_open;
+
+	if (table_locks_local_mode(relid) != AccessExclusiveLock)
+		return false;
+	rel = table_open(relid, NoLock);
+	is_open = rel->rd_refcnt > 1;
+	table_close(rel, NoLock);
+	return is_open;
+}
+
+static List *with_truncated_ancestors(Relation rel)
 {
 	List *relids = list_make1_oid(RelationGetRelid(rel));
 	ListCell *cell;
 
 	if (rel->rd_rel->relispartition)
 		foreach (cell, get_partition_ancestors(RelationGetRelid(rel)))
-			if (table_locks_local_mode(lfirst_oid(cell)) == AccessExclusiveLock)
+			if (is_being_truncated(lfirst_oid(cell)))
 				relids = lcons_oid(lfirst_oid(cell), relids);
 	return relids;
 }
@@ -286,7 +322,7 @@ bool truncate_capture(Relation rel)
 	ddl_rewrite_check(relid);
 	(void) table_locks_acquire(relid, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 	count_table(rel, flags);
-	record_table(rel, by_command ? take_targets(relid) : with_locked_ancestors(rel), flags);
+	record_table(rel, by_command ? take_targets(relid) : with_truncated_ancestors(rel), flags);
 	if (replicas_table_is_remote(rel))
 		gather_keep(relid);
 	return true;
