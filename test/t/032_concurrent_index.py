@@ -663,4 +663,31 @@ def node_that_was_down_ignores_its_own_indexes(c):
 	same_schema(c)
 
 
+@long_test
+def node_that_was_down_makes_room_for_concurrent_builds(c):
+	make(c, "CREATE TABLE um (v int, w int)", "CREATE TABLE um_other (v int)", "INSERT INTO um VALUES (1, 1)")
+	obstacles = {"um_a": "um_other (v)", "um_b": "um_heap (v)", "um_c": "um (w)", "um_d": "um USING brin (w)", "um_e": "um_heap (v)",
+				 "um_live": "um USING brin (w)"}
+	c.execute(3, "SET nodedb.replicate_ddl = off; CREATE TABLE um_heap (v int) USING heap;"
+			  + "".join("CREATE INDEX %s ON %s;" % pair for pair in obstacles.items()))
+	c.execute(1, "CREATE INDEX CONCURRENTLY um_live ON um USING brin (v)")
+	with built(c, "CREATE INDEX CONCURRENTLY um_f ON um (w)") as session:
+		c.stop(3)
+		c.execute(1, "SELECT pg_cancel_backend($1)", session.pid)
+		release(c, 1, "index-built")
+		equal(session.end(), "57014")
+	poll("node 3 alone has the failed build", lambda: c.value(1, "SELECT string_agg(node_id::text, ' ') FROM nodedb.index_builds") == "3", SECONDS)
+	c.execute(1, "DELETE FROM nodedb.index_builds")
+	for sql in ("UNIQUE INDEX CONCURRENTLY um_a ON um (v)", "UNIQUE INDEX CONCURRENTLY um_b ON um (v)", "INDEX CONCURRENTLY um_c ON um (v)",
+				"INDEX CONCURRENTLY um_d ON um USING brin (v)", "INDEX CONCURRENTLY um_e ON um USING brin (v)", "INDEX CONCURRENTLY um_f ON um (v)"):
+		c.execute(1, "CREATE " + sql)
+	c.start(3)
+	c.wait_ready()
+	c.wait_caught_up()
+	renamed = [name + "_local" for name in obstacles]
+	equal(set(indexes(c, 3, "um").split()) ^ set(indexes(c, 1, "um").split()), set(renamed))
+	c.execute(3, "SET nodedb.replicate_ddl = off;" + "".join("DROP INDEX %s;" % name for name in renamed) + "DROP TABLE um_heap")
+	same_schema(c)
+
+
 main()

@@ -698,6 +698,7 @@ static void adopt_part(Build *b)
 												  OidIsValid(index) ? InvalidOid : table, b->name};
 	ddl_adopting = index;
 	ddl_adopting_remote = !OidIsValid(index);
+	index_unshared_adopted_definition = b->definition;
 	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "",
 					 b->replayed + strlen(prefix)));
 }

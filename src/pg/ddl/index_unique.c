@@ -20,7 +20,7 @@
  *   the session, or its node, before E is in the log: the rows of nodedb.index_builds become unwanted, each node drops its index (index_concurrent.c)
  *   the origin, when E is in the log: it replays E like everybody else
  *   a node that is away, joins later, has an index that its builder is not done with, or another one: it makes the index at P, as CREATE UNIQUE INDEX does;
- *   a relation of that name that is no index of the table: the node waits for its administrator
+ *   a relation of that name that is no index of the table: it is renamed if it is node-local (local_rename.c)
  *
  * A btree of unique values has the same pages whether it was built as a unique index or not; only who inserts asks. So the mark is a flag of pg_index.
  *

@@ -19,10 +19,12 @@
  * 3. A replay does not see unshared indexes where it would copy or attach them. Only commands that
  *    write no rows to existing tables run that way, so a hidden index misses no entry.
  * 4. An unshared index and a shared one are never attached to each other.
+ * 5. A replay adopts an unshared index only if it has the origin's table and definition.
  */
 #include "index_unshared.h"
 
 #include "ddl.h"
+#include "index_definition.h"
 #include "index_order.h"
 #include "results.h"
 
@@ -57,6 +59,7 @@ typedef struct Dropped
 } Dropped;
 
 bool index_unshared_in_builder;
+const char *index_unshared_adopted_definition;
 
 static List *dropped; /* Dropped *, in TopTransactionContext */
 static LocalTransactionId dropped_lxid = InvalidLocalTransactionId;
@@ -333,9 +336,15 @@ void index_unshared_begin(DdlCommand *c)
 
 	foreach (cell, used_relations(c->stmt))
 		index_unshared_refuse(lfirst_oid(cell));
-	if (!IsA(create, IndexStmt) || !create->if_not_exists || OidIsValid(ddl_adopting) ||
-		ddl_adopting_remote)
+	if (!IsA(create, IndexStmt) || !create->if_not_exists)
 		return;
+	if (OidIsValid(ddl_adopting) || ddl_adopting_remote)
+	{
+		/* The definition of a unique index is in a record of its own (index_unique.c). */
+		if (!create->unique && cluster_runs_0_7())
+			results_add(c, RESULT_ADOPTION, "", index_unshared_adopted_definition);
+		return;
+	}
 	index_unshared_refuse(find_beside(create->relation, create->idxname));
 	if (cluster_runs_0_7())
 		results_add(c, RESULT_NO_ADOPTION, "", "");
@@ -494,38 +503,71 @@ static void run_hidden(List *tables, void (*run)(void *arg), void *arg)
 		invalidate_tables(tables);
 }
 
+static void drop_unshared(Oid index, const char *reason)
+{
+	PushActiveSnapshot(GetTransactionSnapshot());
+	ereport(
+		LOG,
+		(errmsg("nodedb: dropping node-local index \"%s\" because %s", get_rel_name(index), reason),
+		 errdetail("Its definition was: %s", TextDatumGetCString(DirectFunctionCall1(
+												 pg_get_indexdef, ObjectIdGetDatum(index))))));
+	performDeletion(&(ObjectAddress){RelationRelationId, index, 0}, DROP_CASCADE,
+					PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY);
+	CommandCounterIncrement();
+	PopActiveSnapshot();
+}
+
 void index_unshared_drop_all(Oid table)
 {
 	ListCell *cell;
 
-	PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, unshared_of(table))
+		drop_unshared(lfirst_oid(cell), "its table is being sharded");
+}
+
+/* False if the origin has sent no definition. */
+static bool differs_from_adopted(Oid index, const List *results)
+{
+	const ListCell *cell;
+	bool differs = false;
+
+	PushActiveSnapshot(GetTransactionSnapshot());
+	foreach (cell, results)
 	{
-		ereport(LOG, (errmsg("nodedb: dropping node-local index \"%s\" because its table is being "
-							 "sharded",
-							 get_rel_name(lfirst_oid(cell))),
-					  errdetail("Its definition was: %s",
-								TextDatumGetCString(DirectFunctionCall1(
-									pg_get_indexdef, ObjectIdGetDatum(lfirst_oid(cell)))))));
-		performDeletion(&(ObjectAddress){RelationRelationId, lfirst_oid(cell), 0}, DROP_CASCADE,
-						PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY);
-		CommandCounterIncrement();
+		const DdlResult *result = lfirst(cell);
+
+		if (result->kind == RESULT_ADOPTION)
+			differs = !ddl_index_has_definition(index, result->value);
 	}
 	PopActiveSnapshot();
+	return differs;
 }
 
 /*
  * IF NOT EXISTS relies on an unshared index only to adopt it. Otherwise the command fails on the
- * name, which makes the index give way (local_rename.c).
+ * name, which makes the index give way (local_rename.c). The leftover of a build is dropped instead.
  */
 static void check_adoption(IndexStmt *stmt, const List *results)
 {
+	Oid table = RangeVarGetRelid(stmt->relation, ShareLock, true); /* the builder gives way */
 	Oid holder = find_beside(stmt->relation, stmt->idxname);
 
-	if (index_is_unshared(holder) &&
-		(results_contain(results, RESULT_NO_ADOPTION) ||
-		 IndexGetRelation(holder, true) != find_relation(stmt->relation)))
+	if (!index_is_unshared(holder))
+	{
+		if (OidIsValid(holder) && results_contain(results, RESULT_ADOPTION) &&
+			ddl_relation_scope(holder) == DDL_NODE)
+			stmt->if_not_exists = false;
+	}
+	else if (results_contain(results, RESULT_NO_ADOPTION) ||
+			 IndexGetRelation(holder, true) != table)
 		stmt->if_not_exists = false;
+	else if (differs_from_adopted(holder, results))
+	{
+		if (index_unshared_is_build(holder))
+			drop_unshared(holder, "the other nodes have built a different one");
+		else
+			stmt->if_not_exists = false;
+	}
 }
 
 void index_unshared_replay(Node *stmt, const List *results, void (*run)(void *arg), void *arg)

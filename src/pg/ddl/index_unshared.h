@@ -34,5 +34,7 @@ extern void index_unshared_replay(Node *stmt, const List *results, void (*run)(v
 
 /* Set in the index builder. */
 extern bool index_unshared_in_builder;
+/* The definition of the index that the next command adopts. Set together with ddl_adopting. */
+extern const char *index_unshared_adopted_definition;
 
 #endif

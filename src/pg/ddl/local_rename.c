@@ -9,7 +9,8 @@
  * 1. Nothing is renamed until the command has failed twice (local_conflicts.c).
  * 2. All renaming happens in the command's transaction.
  */
-#include "ddl_internal.h"
+#include "local_rename.h"
+
 #include "index_unshared.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
@@ -17,6 +18,7 @@
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
@@ -268,6 +270,13 @@ List *ddl_local_rename(Node *stmt, const char *text, const DdlRefused *refused)
 	return renamed;
 }
 
+static void report_renamed(const Renamed *r)
+{
+	ereport(LOG, (errmsg("nodedb: renamed node-local object \"%s\" to %s because another node "
+						 "created an object with that name",
+						 r->name, getObjectDescription(&r->object, false))));
+}
+
 void ddl_local_rename_back(List *renamed)
 {
 	ListCell *lc;
@@ -275,15 +284,35 @@ void ddl_local_rename_back(List *renamed)
 	foreach (lc, renamed)
 	{
 		Renamed *r = lfirst(lc);
-		char *description = getObjectDescription(&r->object, true);
 
-		if (description == NULL)
+		if (getObjectDescription(&r->object, true) == NULL)
 			continue;
 		if (is_free(r, r->name))
 			rename_object(r, r->name);
 		else
-			ereport(LOG, (errmsg("nodedb: renamed node-local object \"%s\" to %s because another "
-								 "node created an object with that name",
-								 r->name, description)));
+			report_renamed(r);
 	}
+}
+
+void local_rename_for_unique(const DdlRecord *record, const DdlRefused *refused)
+{
+	List *found = NIL;
+	Oid schema;
+	Oid holder;
+
+	if (refused == NULL || !refused->by_name || record->n_pairs < 2)
+		return;
+	schema = get_namespace_oid(record->keys[0], false);
+	holder = get_relname_relid(record->values[0], schema);
+	if (!OidIsValid(holder) ||
+		IndexGetRelation(holder, true) == get_relname_relid(record->values[1], schema))
+		return;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	add_candidate(&found, RelationRelationId, holder, schema, record->values[0], refused, NULL);
+	if (found != NIL)
+	{
+		rename_object(linitial(found), local_name(linitial(found)));
+		report_renamed(linitial(found));
+	}
+	PopActiveSnapshot();
 }

@@ -21,6 +21,7 @@
 #include "index_order.h"
 #include "index_outdated.h"
 #include "index_unshared.h"
+#include "local_rename.h"
 #include "session_settings.h"
 #include "names.h"
 #include "ddl/role/role_relay.h"
@@ -506,7 +507,10 @@ ddl_apply(const char *data, Size len)
 		else if (r.kind == DDL_RECORD_EMPTIED)
 			ddl_rewrite_empty(&r);
 		else if (r.kind == DDL_RECORD_UNIQUE)
+		{
+			local_rename_for_unique(&r, refused);
 			ddl_unique_apply(&r);
+		}
 		else if (r.kind == DDL_RECORD_NAMED)
 			ddl_named_apply(&r);
 		else

@@ -1,0 +1,15 @@
+/*
+ * local_rename.h: renames node-local objects whose names a replicated command needs.
+ */
+#ifndef NODEDB_DDL_LOCAL_RENAME_H
+#define NODEDB_DDL_LOCAL_RENAME_H
+
+#include "ddl_internal.h"
+
+/*
+ * Before a DDL_RECORD_UNIQUE: rename the node-local relation that has the index's name, unless it
+ * is an index of the record's table. Does nothing if `refused` is NULL.
+ */
+extern void local_rename_for_unique(const DdlRecord *record, const DdlRefused *refused);
+
+#endif
