@@ -11,6 +11,7 @@ RULES: list[tuple[str, list[str]]] = [
     (r"\bExecutorCheckPerms_hook\b", ["util/permission_hook.c"]),
     (r"\bRegisterXactCallback\b", ["transaction_end.c", "session/foreign.c"]),
     (r"\bRegister(SubXact|ResourceRelease)Callback\b", ["transaction_end.c"]),
+    (r"\bCacheRegisterRelcacheCallback\b", ["util/relcache_callbacks.c"]),
     (r"\bDefineCustom\w+Variable\b", ["guc.c"]),
     # A new worker gets a row in state/worker/worker_list.h.
     (r"\bRegister(Dynamic)?BackgroundWorker\b", ["state/worker/workers.c"]),

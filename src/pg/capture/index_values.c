@@ -13,6 +13,7 @@
 #include "compressed.h"
 #include "state/applier/index_notes.h"
 #include "state/replica/row_storage.h"
+#include "util/relcache_callbacks.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
 #include "util/user_code.h"
@@ -162,7 +163,7 @@ static IndexFacts *facts_of(Relation index)
 		HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(IndexFacts)};
 
 		facts = hash_create("nodedb index facts", 16, &options, HASH_ELEM | HASH_BLOBS);
-		CacheRegisterRelcacheCallback(forget_relation, (Datum) 0);
+		relcache_callbacks_add(forget_relation);
 		CacheRegisterSyscacheCallback(PROCOID, forget_all, (Datum) 0);
 		CacheRegisterSyscacheCallback(TYPEOID, forget_all, (Datum) 0);
 		CacheRegisterSyscacheCallback(ATTNUM, forget_all, (Datum) 0);

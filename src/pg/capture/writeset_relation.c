@@ -11,6 +11,8 @@
 #include "writeset_internal.h"
 #include "placement.h"
 
+#include "util/relcache_callbacks.h"
+
 #include "access/genam.h"
 #include "access/hash.h"
 #include "access/htup_details.h"
@@ -75,7 +77,7 @@ static void create_table(void)
 	HASHCTL		ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(RelationEntry), .hcxt = CacheMemoryContext};
 
 	entries = hash_create("nodedb tables", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-	CacheRegisterRelcacheCallback(forget_relation, (Datum) 0);
+	relcache_callbacks_add(forget_relation);
 	CacheRegisterSyscacheCallback(NAMESPACEOID, forget_all, (Datum) 0);
 }
 

@@ -17,6 +17,7 @@
 #include "index_order.h"
 
 #include "capture/index_values.h"
+#include "util/relcache_callbacks.h"
 #include "util/user_code.h"
 
 #include "access/xact.h"
@@ -233,7 +234,7 @@ void index_match_run(const Node *stmt, void (*run)(void *arg), void *arg)
 		return;
 	}
 	if (!is_registered)
-		CacheRegisterRelcacheCallback(cache_after_invalidation, 0);
+		relcache_callbacks_add(cache_after_invalidation);
 	is_registered = true;
 	PG_TRY();
 	{

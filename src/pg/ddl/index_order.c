@@ -17,6 +17,7 @@
 #include "results.h"
 #include "util/catalog_scan.h"
 #include "util/relation_name.h"
+#include "util/relcache_callbacks.h"
 
 #include "access/relation.h"
 #include "access/xact.h"
@@ -265,7 +266,7 @@ void index_order_run(const List *results, void (*run)(void *arg), void *arg)
 		return;
 	}
 	if (!registered)
-		CacheRegisterRelcacheCallback(sort_after_invalidation, 0);
+		relcache_callbacks_add(sort_after_invalidation);
 	registered = true;
 	orders = different;
 	PG_TRY();

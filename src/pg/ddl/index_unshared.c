@@ -31,6 +31,7 @@
 #include "state/applier/stuck.h"
 #include "state/member/cluster_version.h"
 #include "util/catalog_scan.h"
+#include "util/relcache_callbacks.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -483,7 +484,7 @@ static void run_hidden(List *tables, void (*run)(void *arg), void *arg)
 	ListCell *cell;
 
 	if (!is_registered)
-		CacheRegisterRelcacheCallback(hide_after_invalidation, 0);
+		relcache_callbacks_add(hide_after_invalidation);
 	is_registered = true;
 	foreach (cell, tables)
 		LockRelationOid(lfirst_oid(cell), AccessShareLock);

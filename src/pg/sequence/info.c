@@ -14,6 +14,7 @@
 #include "scope.h"
 #include "session/session.h"
 #include "util/process_mode.h"
+#include "util/relcache_callbacks.h"
 
 #include "access/htup_details.h"
 #include "catalog/dependency.h"
@@ -152,7 +153,7 @@ info_get(Oid sequence)
 		HASHCTL		ctl = {.keysize = sizeof(Oid), .entrysize = sizeof(SequenceInfo), .hcxt = CacheMemoryContext};
 
 		infos = hash_create("nodedb sequences", 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-		CacheRegisterRelcacheCallback(forget_relation, (Datum) 0);
+		relcache_callbacks_add(forget_relation);
 		CacheRegisterSyscacheCallback(SEQRELID, forget_all, (Datum) 0);
 		CacheRegisterSyscacheCallback(NAMESPACEOID, forget_all, (Datum) 0);
 	}

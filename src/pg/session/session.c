@@ -30,6 +30,7 @@
 #include "subscription.h"
 #include "transaction_end.h"
 #include "util/process_mode.h"
+#include "util/relcache_callbacks.h"
 #include "capture/index_values.h"
 #include "capture/readset.h"
 #include "capture/writeset.h"
@@ -523,5 +524,5 @@ void
 session_init(void)
 {
 	read_remote_init();
-	CacheRegisterRelcacheCallback(relcache_callback, (Datum) 0);
+	relcache_callbacks_add(relcache_callback);
 }

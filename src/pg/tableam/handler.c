@@ -18,6 +18,8 @@
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
 
+#include "util/relcache_callbacks.h"
+
 #include "access/parallel.h"
 #include "catalog/index.h"
 #include "catalog/pg_am_d.h"
@@ -175,7 +177,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		routine.index_validate_scan = index_validate_scan;
 		routine.relation_set_new_filelocator = relation_set_new_filelocator;
 		routine.relation_nontransactional_truncate = relation_nontransactional_truncate;
-		CacheRegisterRelcacheCallback(swap_again, (Datum) 0);
+		relcache_callbacks_add(swap_again);
 		direct_heap_init();
 		tableam_heap = heap;
 	}

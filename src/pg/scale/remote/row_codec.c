@@ -9,6 +9,7 @@
 #include "capture/writeset_internal.h"
 #include "state/member/cluster_version.h"
 #include "util/hash_table.h"
+#include "util/relcache_callbacks.h"
 #include "util/rights.h"
 
 #include "access/detoast.h"
@@ -81,7 +82,7 @@ static void forget_formats(Datum arg, Oid relid)
 static void create_cache(void)
 {
 	if (cache_context == NULL)
-		CacheRegisterRelcacheCallback(forget_formats, (Datum) 0);
+		relcache_callbacks_add(forget_formats);
 	cache_context =
 		AllocSetContextCreate(TopMemoryContext, "nodedb row formats", ALLOCSET_SMALL_SIZES);
 	cache = hash_table_create("nodedb row formats", 16, sizeof(Oid), sizeof(CachedFormat),

@@ -8,6 +8,7 @@
 #include "index_notes.h"
 #include "hooks.h"
 #include "util/hash_table.h"
+#include "util/relcache_callbacks.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -214,7 +215,7 @@ List *index_aside_of_table(Oid relid)
 	{
 		tables = hash_table_create("nodedb indexes set aside", 64, sizeof(Oid), sizeof(TableEntry),
 								   TopMemoryContext);
-		CacheRegisterRelcacheCallback(forget_table, (Datum) 0);
+		relcache_callbacks_add(forget_table);
 	}
 	entry = hash_search(tables, &relid, HASH_FIND, NULL);
 	if (likely(entry != NULL))

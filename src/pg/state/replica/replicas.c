@@ -6,6 +6,7 @@
 #include "placement.h"
 #include "shmem.h"
 #include "util/hash_table.h"
+#include "util/relcache_callbacks.h"
 
 #include "catalog/pg_class.h"
 #include "utils/inval.h"
@@ -116,7 +117,7 @@ NdGroupId replicas_table_group(Relation rel)
 	{
 		cached_groups = hash_table_create("nodedb table groups", 64, sizeof(Oid),
 										  sizeof(CachedGroup), TopMemoryContext);
-		CacheRegisterRelcacheCallback(forget_cached_group, (Datum) 0);
+		relcache_callbacks_add(forget_cached_group);
 	}
 	entry = hash_search(cached_groups, &relid, HASH_FIND, NULL);
 	if (entry != NULL)
