@@ -186,6 +186,18 @@ def a_schema_change_gives_up_its_reservation_for_a_truncate(c):
     same_rows(c, "TABLE raced0", [("1",)])
 
 
+@test
+def a_weak_schema_change_passes_a_command_that_waits_for_it(c):
+    make(c, "CREATE TABLE passed (id int)")
+    for node in 1, 2:
+        with Session(c, 1) as first, Session(c, node) as second:
+            first.execute("SET statement_timeout = '30s'; BEGIN; TABLE passed")
+            second.start("ALTER TABLE passed ADD n%d int" % node)
+            wait_until_blocked(c, second, first)
+            first.execute("COMMENT ON TABLE passed IS 'first'; COMMIT")
+            equal(second.end(), "ok")
+
+
 # Each command only reads the table, or refers to it.
 READERS = [
     "CREATE VIEW {0}_v AS SELECT * FROM {0}",

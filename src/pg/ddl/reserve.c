@@ -414,17 +414,48 @@ static List *queue_and_reserve(DdlCommand *c)
 }
 
 /*
+ * Returns false if a lock stays busy. A conditional lock would not do, because it also fails behind a
+ * waiter that PostgreSQL would let this transaction pass. The patience grows until that can happen.
+ */
+static bool lock_patiently(Acquisition *acquisition, void (*lock)(void *arg), void *arg)
+{
+	int timeout_ms = LockTimeout;
+	volatile bool locked = false;
+
+	if (timeout_ms == 0 || timeout_ms > acquisition->patience_ms)
+		LockTimeout = acquisition->patience_ms;
+	PG_TRY();
+	{
+		locked = subtransaction_try(lock, subtransaction_is_lock_failure, arg);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = timeout_ms;
+	}
+	PG_END_TRY();
+	if (!locked && acquisition->patience_ms <= INT_MAX / 2)
+		acquisition->patience_ms *= 2;
+	return locked;
+}
+
+static void lock_against_truncation(void *relids)
+{
+	ListCell *cell;
+
+	foreach (cell, (List *) relids)
+		LockRelationOid(lfirst_oid(cell), RowShareLock);
+}
+
+/*
  * For a command that takes no cluster-wide table locks. A TRUNCATE may have locked a table while the
  * command waited for its keys. The command must give them up then, because that commit needs them.
  */
 static bool reserve_unless_truncated(void *arg)
 {
-	ListCell *cell;
+	Acquisition *acquisition = arg;
 
-	foreach (cell, queue_and_reserve(arg))
-		if (!ConditionalLockRelationOid(lfirst_oid(cell), RowShareLock))
-			return false;
-	return true;
+	return lock_patiently(acquisition, lock_against_truncation,
+						  queue_and_reserve(acquisition->command));
 }
 
 /* The names may mean other relations after the wait for the schema keys. */
@@ -448,28 +479,12 @@ static void lock_current_relations(void *arg)
 static bool reserve_and_try_to_lock(void *arg)
 {
 	Acquisition *acquisition = arg;
-	int timeout_ms = LockTimeout;
-	volatile bool locked = false;
 
 	if (ddl_locks_relations(acquisition->command))
 		reserve_for(acquisition->command);
 	else
 		(void) queue_and_reserve(acquisition->command);
-	if (timeout_ms == 0 || timeout_ms > acquisition->patience_ms)
-		LockTimeout = acquisition->patience_ms;
-	PG_TRY();
-	{
-		locked =
-			subtransaction_try(lock_current_relations, subtransaction_is_lock_failure, acquisition);
-	}
-	PG_FINALLY();
-	{
-		LockTimeout = timeout_ms;
-	}
-	PG_END_TRY();
-	if (!locked && acquisition->patience_ms <= INT_MAX / 2)
-		acquisition->patience_ms *= 2;
-	return locked;
+	return lock_patiently(acquisition, lock_current_relations, acquisition);
 }
 
 static bool lock_reads_and_release(void *reads)
@@ -536,7 +551,7 @@ static bool acquire_missing(Acquisition *acquisition)
 		return true;
 	pfree(missing_keys(c, schema_keys, &n, &relids));
 	if (relids != NIL && cluster_runs_0_7() && !ddl_locks_relations(c))
-		(void) subtransaction_keep_if(reserve_unless_truncated, c);
+		(void) subtransaction_keep_if(reserve_unless_truncated, acquisition);
 	else if (n > 0)
 		(void) queue_and_reserve(c);
 	return n > 0 || !c->fresh;
