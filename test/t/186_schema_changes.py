@@ -504,15 +504,15 @@ def tables_are_sharded_online_and_become_arrays(c):
 @test
 def a_branch_stays_within_the_limit_of_relcache_callbacks(c):
     compare(c, """
-        CREATE TABLE busy (id serial PRIMARY KEY, v text); CREATE INDEX ON busy (lower(v))
-        SELECT nodedb.create_distributed_table('busy', 'id', 6)
+        CREATE TABLE cached (id serial PRIMARY KEY, v text); CREATE INDEX ON cached (lower(v))
+        SELECT nodedb.create_distributed_table('cached', 'id', 6)
         BEGIN
-        CREATE TABLE fresh (id serial PRIMARY KEY, v text) PARTITION BY HASH (id)
-        CREATE TABLE fresh_0 PARTITION OF fresh FOR VALUES WITH (MODULUS 1, REMAINDER 0)
-        CREATE INDEX ON fresh (lower(v))
-        INSERT INTO busy (v) SELECT 'x' FROM generate_series(1, 30)
+        CREATE TABLE uncached (id serial PRIMARY KEY, v text) PARTITION BY HASH (id)
+        CREATE TABLE uncached_0 PARTITION OF uncached FOR VALUES WITH (MODULUS 1, REMAINDER 0)
+        CREATE INDEX ON uncached (lower(v))
+        INSERT INTO cached (v) SELECT 'x' FROM generate_series(1, 30)
         COMMIT
-        DROP TABLE busy, fresh""")
+        DROP TABLE cached, uncached""")
 
 
 @needs(constraints_see_remote_rows, sharded_tables_have_invalid_foreign_keys)

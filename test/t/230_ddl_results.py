@@ -545,6 +545,8 @@ def indexes_are_chosen_in_the_origins_order(c):
 
 @test
 def a_rebuilt_foreign_key_takes_the_origins_index(c):
+    # The origin rebuilds the indexes in the physical order of pg_depend, so remove its gaps.
+    c.execute(1, "VACUUM FULL pg_depend")
     make(c, "CREATE TABLE shelf (code int)", "CREATE UNIQUE INDEX left_key ON shelf (code)",
          "CREATE UNIQUE INDEX right_key ON shelf (code)",
          "CREATE TABLE book (code int REFERENCES shelf (code))")
