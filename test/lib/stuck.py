@@ -1,4 +1,6 @@
 """Helpers for tests of nodes that cannot apply a committed transaction."""
+import re
+
 from cluster import poll
 
 SECONDS = 60
@@ -45,12 +47,19 @@ def wait_quarantined(c, node):
     poll("the quarantine of node %d" % node, lambda: "QUARANTINED" in status(c, node), SECONDS)
 
 
+def of_clients(listed):
+    """Leave out the transactions in which workers update nodedb's own tables, at any moment."""
+    def is_internal(changes):
+        return all(re.match(r"\w+ nodedb\.", line) for line in (changes or "").split("\n"))
+    return [row for row in listed if not is_internal(row[5])]
+
+
 def discard(c, node):
-    """Discard the transaction at which the node is stuck, and return the rows of the result."""
+    """Discard the transaction at which the node is stuck, and return the clients' transactions."""
     wait_stuck(c, node)
     with c.connect(node, consistency="local") as session:
         name = session.value("SELECT transaction FROM nodedb.preview_discard() WHERE NOT dependent")
-        return session.execute("SELECT * FROM nodedb.discard_transaction($1)", name)
+        return of_clients(session.execute("SELECT * FROM nodedb.discard_transaction($1)", name))
 
 
 def saved_changes(c, node, file):

@@ -13,7 +13,7 @@ from harness import (Cluster, Error, equal, fails, fixture, long_test, main, nee
                      same_everywhere, setup, test)
 from damage import behind_its_back
 from scenario import local, make, metric, release, stop_applier, stopped
-from stuck import (SECONDS, alone, discard, mislay, put_back, saved_changes, status,
+from stuck import (SECONDS, alone, discard, mislay, of_clients, put_back, saved_changes, status,
                    wait_quarantined, wait_stuck)
 
 setup(nodes=3, conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 0",
@@ -89,7 +89,7 @@ def what_most_nodes_cannot_apply_stands(c):
         c.execute(1, "INSERT INTO other VALUES (1)")
         equal(rows(c, 1, "most"), "1")
         assert "has diverged" not in c.log(2) + c.log(3), "a majority is not rebuilt automatically"
-        equal([row[3:] for row in session.execute(PREVIEW)],
+        equal([row[3:] for row in of_clients(session.execute(PREVIEW))],
               [("f", "t", "INSERT public.most ($1 = \\x01000000)"),
                ("t", "t", "INSERT public.other (id = '1')")])
         c.servers[2].configure("nodedb.auto_rebuild = off")
