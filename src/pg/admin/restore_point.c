@@ -18,7 +18,6 @@
 #include "wait.h"
 
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "access/xlog_internal.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -107,11 +106,6 @@ Datum nodedb_restore_point(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("a restore point name must be 1 to %d bytes long", MAXFNAMELEN - 1)));
-	if (!XLogIsNeeded())
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("WAL level not sufficient for creating a restore point"),
-						errhint("wal_level must be set to \"replica\" or \"logical\" at server "
-								"start.")));
 	if (!node_properties_extension_everywhere())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

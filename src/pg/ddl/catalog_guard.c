@@ -35,7 +35,6 @@
 #include "access/heapam.h"
 #include "access/table.h"
 #include "access/xact.h"
-#include "access/xlog.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_amproc.h"
@@ -160,7 +159,7 @@ static bool update_counts(void)
 	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()))
 		return false;
 	/* A command may call a function for each row. No catalog has changed if no WAL was written. */
-	if (transaction.wal_records == pgWalUsage.wal_records && XLogIsNeeded())
+	if (transaction.wal_records == pgWalUsage.wal_records)
 	{
 		foreach (cell, transaction.catalogs)
 			((WrittenCatalog *) lfirst(cell))->has_grown = false;

@@ -14,7 +14,7 @@
  * Invariants:
  * 1. Between two looks at a table's relcache entry its catalog rows fit each other.
  * 2. A file belongs to exactly one row of pg_class at each moment; what no row names any more is dropped at commit.
- * 3. A file that this transaction has not made is written with WAL, one that it has made as PostgreSQL's relcache thinks (wal_level minimal).
+ * 3. The relcache calls a file new only if this transaction has made it. TRUNCATE empties a new file in place, which no rollback undoes.
  */
 #include "shards.h"
 

@@ -9,8 +9,7 @@
  *     rolled back) makes no difference.
  *   - A page may be left out when that cannot have changed: its LSN is not above P(k), and in pass k it had no version that was inserted or deleted by a transaction that S(k) saw as
  *     running ("undecided"). For then no record has touched it since P(k), so its versions are those that S(k) was asked about, each with a fate that was decided before S(k). A change in WAL
- *     up to P(k) was made under the page's lock, and pass k read the page after that. Hint bits have no record, and change no answer. The table's file has not been made by an
- *     open transaction (we hold a lock on it), so every change of it is in WAL, with wal_level minimal, too.
+ *     up to P(k) was made under the page's lock, and pass k read the page after that. Hint bits have no record, and change no answer.
  *   - A page that has been looked at and that the visibility map calls all-visible need not even be read. VACUUM calls it so when no version on it was deleted and all were inserted before the
  *     oldest snapshot, which is not younger than S(k); whoever changes the page takes that back. So both snapshots see all that is there, and whatever S(k) saw is there.
  *   - Big values are read from the table's TOAST table, where chunks of a version that S(k) sees stay as the version does.

@@ -214,7 +214,7 @@ void standalone_sql(const char *database, const char *script)
 		GetConfigOption("max_active_replication_origins", true, false) != NULL
 			? "--max_active_replication_origins=1000"
 			: "--max_replication_slots=1000",
-		"--wal_level=minimal", "--max_wal_senders=0", "--shared_buffers=128MB",
+		"--wal_level=replica", "--max_wal_senders=0", "--shared_buffers=128MB",
 		psprintf("--min_wal_size=%dMB", 2 * segment_mb),
 		psprintf("--max_wal_size=%dMB", Max(4096, 4 * segment_mb)), "--", pstrdup(database), NULL};
 

@@ -12,11 +12,9 @@
 
 #define COLUMN_NAME 1
 
-/* A node with wal_level = minimal archives nothing, so it needs no restore point. */
 static void write_point(void *name)
 {
-	if (XLogIsNeeded())
-		(void) XLogRestorePoint(name);
+	(void) XLogRestorePoint(name);
 }
 
 void restore_point_set(const char *name)
