@@ -6,6 +6,7 @@ nothing more. Deadlocks across nodes are reported.
 
 Needs root, because each node runs in its own network namespace.
 """
+import itertools
 import os
 import signal
 import threading
@@ -262,9 +263,10 @@ def holder_is_cut_off(c):
 def a_holder_that_wrote_nothing_cannot_commit_either(c):
     c.lead(1, 2)
     faults = (c.pause, lambda: c.resume(1), "40001"), (c.isolate, c.heal, "57P03")
-    for cut, restore, wanted in faults:
+    functions = "pg_advisory_lock", "pg_advisory_xact_lock"
+    for function, (cut, restore, wanted) in itertools.product(functions, faults):
         with Session(c, 1) as holder, Session(c, 2) as next_one:
-            holder.execute("BEGIN; SELECT pg_advisory_xact_lock(1)")
+            holder.execute("BEGIN; SELECT %s(1)" % function)
             next_one.start("SELECT pg_advisory_lock(1)")
             shows(c, ["1 exclusive 1", "1 exclusive 2?"], 2)
             cut(1)
@@ -275,7 +277,7 @@ def a_holder_that_wrote_nothing_cannot_commit_either(c):
                     holder.end()
             finally:
                 restore()
-            equal(holder.end(), wanted)
+            equal(holder.end(), wanted, function)
         c.wait_ready()
 
 

@@ -19,6 +19,8 @@
 #include "node/locks.h"
 #include "session/commit.h"
 #include "session/conflict.h"
+#include "session/read.h"
+#include "state/commit/lock_sessions.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
 #include "util/own_locks.h"
@@ -281,6 +283,19 @@ static bool get_commit_locks(EntryLocks *locks)
 }
 
 /*
+ * The node learns of a loss before it shows any commit of the next holder, so a single statement
+ * needs no round trip. A block may have stalled since its last statement, and so it asks the leader.
+ */
+static bool has_lost_session_locks(void)
+{
+	if (held_count() == 0)
+		return false;
+	if (IsTransactionBlock())
+		read_know(NODE_LOCK_GROUP);
+	return lock_sessions_lost();
+}
+
+/*
  * Release a transaction's locks when it proposes no entry. The local locks remain until it ends.
  * A successful commit tells the client that it has held the locks all the time.
  */
@@ -290,10 +305,10 @@ static void release_before_commit(void)
 
 	end_level(1, false);
 	result = release_unheld(true);
-	if (result == RELEASE_LOST)
-		conflict_raise_refused(&(Verdict){.kind = VERDICT_ABORT_UNLOCKED}, NODE_LOCK_GROUP);
 	if (result == RELEASE_PENDING)
 		commit_raise_failed(ND_NOQUORUM);
+	if (result == RELEASE_LOST || has_lost_session_locks())
+		conflict_raise_refused(&(Verdict){.kind = VERDICT_ABORT_UNLOCKED}, NODE_LOCK_GROUP);
 }
 
 /* The transaction's log entry has already released its locks. */
