@@ -25,6 +25,7 @@
 #include "extension_update.h"
 #include "folding.h"
 #include "gather.h"
+#include "grant_locks.h"
 #include "index_digest.h"
 #include "index_early.h"
 #include "index_maintenance.h"
@@ -232,6 +233,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		c->stmt = call->pstmt->utilityStmt;
 		text = ddl_hash_password(c->stmt, text);
 	}
+	grant_locks_record(c->stmt);
 	/* Queries of the command see what the reservation waited for. */
 	if (own_snapshot)
 		PushActiveSnapshot(GetTransactionSnapshot());
@@ -583,7 +585,10 @@ ddl_utility(UtilityCall *call)
 	else if (creating_extension && call->context != PROCESS_UTILITY_SUBCOMMAND)
 	{
 		if (!apply_active && ddl_is_running())
+		{
 			ddl_reserve_statement(pstmt->utilityStmt);
+			grant_locks_record(pstmt->utilityStmt);
+		}
 		script_run_statement(run_callback, call);
 	}
 	else

@@ -10,6 +10,8 @@
  */
 #include "read_locks.h"
 
+#include "grant_locks.h"
+
 #include "util/subtransaction.h"
 
 #include "access/relation.h"
@@ -213,10 +215,15 @@ static void add_node(ReadLocks *locks, Node *node)
 
 ReadLocks read_locks_find(Node *stmt)
 {
-	ReadLocks locks = {0};
+	ReadLocks locks = {.grant = grant_locks_are_needed(stmt) ? stmt : NULL};
 
 	add_node(&locks, stmt);
 	return locks;
+}
+
+bool read_locks_any(const ReadLocks *locks)
+{
+	return locks->names != NIL || locks->query != NULL || locks->grant != NULL;
 }
 
 /* ---- locks ---- */
@@ -250,7 +257,7 @@ static bool lock_in_query(Node *node, List **locked)
 }
 
 /* A missing privilege must not be reported yet, because this node may not have applied a GRANT. */
-static bool may_look_up(const RangeVar *name)
+bool read_locks_may_look_up(const RangeVar *name)
 {
 	Oid schema;
 
@@ -269,10 +276,13 @@ void read_locks_take(const ReadLocks *locks)
 	foreach (cell, locks->names)
 	{
 		RangeVar *name = lfirst_node(RangeVar, cell);
-		Oid relid = may_look_up(name) ? RangeVarGetRelid(name, AccessShareLock, true) : InvalidOid;
+		Oid relid = read_locks_may_look_up(name) ? RangeVarGetRelid(name, AccessShareLock, true)
+												 : InvalidOid;
 
 		if (OidIsValid(relid) && locks->expands_views)
 			lock_with_sources(relid, &locked);
 	}
 	(void) lock_in_query(locks->query, &locked);
+	if (locks->grant != NULL)
+		grant_locks_take(locks->grant);
 }

@@ -18,6 +18,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "gather.h"
+#include "grant_locks.h"
 #include "preexisting.h"
 
 #include "bulk.h"
@@ -45,6 +46,7 @@
 #include "utils/acl.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 /* Beyond these limits, the replay would delay other commits noticeably. */
@@ -69,6 +71,7 @@ static Targets *running; /* the innermost TRUNCATE */
 /* What the transaction has emptied, including in subtransactions that were rolled back. */
 static struct
 {
+	List *locked; /* the relations of its commands, in TopTransactionContext */
 	int table_count;
 	NdGroupId group; /* of the last table */
 	bool spans_groups;
@@ -321,6 +324,7 @@ bool truncate_capture(Relation rel)
 	session_before_write(rel);
 	ddl_rewrite_check(relid);
 	(void) table_locks_acquire(relid, AccessExclusiveLock, TABLE_LOCK_QUEUE);
+	grant_locks_exclude(relid);
 	count_table(rel, flags);
 	record_table(rel, by_command ? take_targets(relid) : with_truncated_ancestors(rel), flags);
 	if (replicas_table_is_remote(rel))
@@ -337,6 +341,7 @@ static void run_refresh(const Targets *targets, void (*run)(void *arg), void *ar
 	Relation rel = table_open(relid, AccessShareLock);
 
 	flags |= is_concurrent(targets->stmt) ? EMPTY_CONCURRENTLY : 0;
+	grant_locks_exclude(relid);
 	count_table(rel, flags);
 	emptied.may_differ |= !nodedb_is_distributed(rel) && preexisting_any();
 	table_close(rel, NoLock);
@@ -376,10 +381,21 @@ static bool is_missing_on_a_node(Oid relid)
 	return preexisting_node_without(&(ObjectAddress){RelationRelationId, relid}) != NULL;
 }
 
+static void remember_locked(const List *relids)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+	/* Otherwise the end of the transaction would not reset the list. */
+	if (emptied.table_count > 0)
+		emptied.locked = list_concat(emptied.locked, relids);
+	MemoryContextSwitchTo(caller);
+}
+
 bool truncate_run_command(Node *stmt, void (*run)(void *arg), void *arg)
 {
 	bool own_snapshot = !IsolationUsesXactSnapshot() && ActiveSnapshotSet();
 	Targets targets;
+	ListCell *cell;
 
 	if ((!IsA(stmt, TruncateStmt) && !IsA(stmt, RefreshMatViewStmt)) || !is_data_change())
 		return false;
@@ -407,13 +423,28 @@ bool truncate_run_command(Node *stmt, void (*run)(void *arg), void *arg)
 	if (targets.has_local)
 		session_note_local_write();
 	ddl_before_change(targets.relids);
+	foreach (cell, targets.sequences)
+		grant_locks_exclude(lfirst_oid(cell));
 	/* The command's queries must see what it has waited for. */
 	if (own_snapshot)
 		PushActiveSnapshot(GetTransactionSnapshot());
 	run_locked(&targets, run, arg);
 	if (own_snapshot)
 		PopActiveSnapshot();
+	remember_locked(targets.relids);
 	return true;
+}
+
+/* A rollback to a savepoint may have released a lock. */
+bool truncate_has_locked(const List *relids)
+{
+	const ListCell *cell;
+
+	foreach (cell, relids)
+		if (table_locks_local_mode(lfirst_oid(cell)) < ExclusiveLock ||
+			!list_member_oid(emptied.locked, lfirst_oid(cell)))
+			return false;
+	return relids != NIL;
 }
 
 /* ---- the commit ---- */

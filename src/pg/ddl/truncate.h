@@ -23,6 +23,8 @@ extern bool truncate_run_command(Node *stmt, void (*run)(void *arg), void *arg);
  * other C code. Returns false if the caller has to replicate that in the way of release 0.6.
  */
 extern bool truncate_capture(Relation rel);
+/* Whether the transaction has truncated or refreshed all of these relations, and has their locks. */
+extern bool truncate_has_locked(const List *relids);
 /* Whether the committing transaction needs to be prepared on the other nodes (preparation.h). */
 extern bool truncate_wants_preparation(void);
 /* Whether the entry belongs to such a transaction. Its part in group 1 then has the whole body. */
