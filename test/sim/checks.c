@@ -354,9 +354,20 @@ static uint64_t place_of(const Ledger *l, TxnId txn)
 	uint64_t	place = UINT64_MAX;
 
 	for (uint32_t i = 0; i < l->n_reservations; i++)
-		if (txnid_compare(l->reservations[i].txn, txn) == 0 && l->reservations[i].index < place)
-			place = l->reservations[i].index;
+		if (txnid_compare(l->reservations[i].txn, txn) == 0 && l->reservations[i].place < place)
+			place = l->reservations[i].place;
 	return place;
+}
+
+/* An id passes a request that waits for one of its keys. */
+static bool waits_for_keys_of(const Ledger *l, const LedgerEntry *request, TxnId owner)
+{
+	uint64_t	key;
+
+	for (uint32_t i = 0; i < l->n_reservations; i++)
+		if (txnid_compare(l->reservations[i].txn, owner) == 0 && owner_conflict(request, &l->entries[l->reservations[i].index - 1], &key))
+			return true;
+	return false;
 }
 
 /* The RESERVE, owned or waited for, that this one has to wait for; 0: none. */
@@ -367,9 +378,13 @@ static uint64_t waits_behind(const Ledger *l, const LedgerEntry *e, uint64_t bef
 	for (uint32_t i = 0; i < l->n_reservations; i++)
 		if (txnid_compare(l->reservations[i].txn, e->txn) != 0 && owner_conflict(e, &l->entries[l->reservations[i].index - 1], &key))
 			return l->reservations[i].index;
-	for (uint32_t i = 0; i < l->n_waiting && l->waiting[i].index < before; i++)
-		if (txnid_compare(l->waiting[i].txn, e->txn) != 0 && owner_conflict(e, &l->entries[l->waiting[i].index - 1], &key))
+	for (uint32_t i = 0; i < l->n_waiting && l->waiting[i].place < before; i++)
+	{
+		const LedgerEntry *request = &l->entries[l->waiting[i].index - 1];
+
+		if (txnid_compare(request->txn, e->txn) != 0 && owner_conflict(e, request, &key) && !waits_for_keys_of(l, request, e->txn))
 			return l->waiting[i].index;
+	}
 	return 0;
 }
 
@@ -379,14 +394,14 @@ static void reserve(Ledger *l, Reservation r)
 	l->reservations[l->n_reservations++] = r;
 }
 
-static void own(Ledger *l, const LedgerEntry *e, uint64_t index, uint64_t since)
+static void own(Ledger *l, const LedgerEntry *e, uint64_t index, uint64_t place, uint64_t since)
 {
 	uint64_t	ends = e->age > 0 ? since + e->age : 0;
 
 	for (uint32_t i = 0; i < l->n_reservations; i++)
 		if (txnid_compare(l->reservations[i].txn, e->txn) == 0 && l->reservations[i].ends == 0)
 			ends = 0;
-	reserve(l, (Reservation) {e->txn, index, ends, false});
+	reserve(l, (Reservation) {e->txn, index, ends, false, place});
 	for (uint32_t i = 0; i < l->n_reservations; i++)
 		if (txnid_compare(l->reservations[i].txn, e->txn) == 0)
 			l->reservations[i].ends = ends;
@@ -397,19 +412,24 @@ static void judge_reserve(Sim *s, NdGroupId group, uint64_t index, const LedgerE
 	Ledger	   *l = &s->ledgers[group];
 	uint64_t	place = place_of(l, e->txn);
 	uint64_t	behind = waits_behind(l, e, place);
+	bool		may_wait = e->waits && (place == UINT64_MAX || e->waits_as_owner);
 
 	if (e->verdict.kind == VERDICT_COMMIT && behind != 0)
 		sim_fail(s, "queue", "group %u entry %" PRIu64 " owns what entry %" PRIu64 " owns or waits for", group, index, behind);
 	if ((e->verdict.kind == VERDICT_QUEUED || e->verdict.kind == VERDICT_ABORT_RESERVED) && behind == 0)
 		sim_fail(s, "queue", "group %u entry %" PRIu64 " waits or is refused, but nothing stands in its way", group, index);
-	if (e->verdict.kind == VERDICT_QUEUED && (!e->waits || place != UINT64_MAX))
+	if (e->verdict.kind == VERDICT_QUEUED && !may_wait)
 		sim_fail(s, "queue", "group %u entry %" PRIu64 " waits, which it did not ask for", group, index);
-	if (e->verdict.kind == VERDICT_ABORT_RESERVED && e->waits && place == UINT64_MAX)
+	if (e->verdict.kind == VERDICT_ABORT_RESERVED && may_wait)
 		sim_fail(s, "queue", "group %u entry %" PRIu64 " is refused, but could have waited", group, index);
 	if (e->verdict.kind == VERDICT_QUEUED)
 	{
+		uint32_t	at;
+
 		l->waiting = sim_grow(l->waiting, &l->cap_waiting, l->n_waiting + 1, sizeof *l->waiting);
-		l->waiting[l->n_waiting++] = (Reservation) {.txn = e->txn, .index = index};
+		for (at = l->n_waiting++; at > 0 && l->waiting[at - 1].place > place; at--)
+			l->waiting[at] = l->waiting[at - 1];
+		l->waiting[at] = (Reservation) {.txn = e->txn, .index = index, .place = place < index ? place : index};
 	}
 }
 
@@ -422,15 +442,16 @@ static void turns(Ledger *l, uint64_t index)
 	for (uint32_t i = 0; i < l->n_waiting;)
 	{
 		uint64_t	reserve = l->waiting[i].index;
+		uint64_t	place = l->waiting[i].place;
 		const LedgerEntry *e = &l->entries[reserve - 1];
 
-		if (waits_behind(l, e, reserve) != 0)
+		if (waits_behind(l, e, place) != 0)
 		{
 			i++;
 			continue;
 		}
 		memmove(&l->waiting[i], &l->waiting[i + 1], (--l->n_waiting - i) * sizeof *l->waiting);
-		own(l, e, reserve, index);
+		own(l, e, reserve, place, index);
 		l->turns = sim_grow(l->turns, &l->cap_turns, l->n_turns + 1, sizeof *l->turns);
 		l->turns[l->n_turns++] = (Reservation) {.txn = e->txn, .index = index};
 	}
@@ -603,7 +624,7 @@ static void judge_marker(Sim *s, NdGroupId group, uint64_t index, const LedgerEn
 		judge_commit(s, group, index, e);
 		if (waits_behind(l, e, UINT64_MAX) != 0)
 			sim_fail(s, "queue", "group %u entry %" PRIu64 " votes yes, but entry %" PRIu64 " waits for what it wants", group, index, waits_behind(l, e, UINT64_MAX));
-		reserve(l, (Reservation) {.txn = e->txn, .index = index, .marker = true});
+		reserve(l, (Reservation) {.txn = e->txn, .index = index, .marker = true, .place = index});
 	}
 	else
 	{
@@ -806,7 +827,7 @@ static void judge(Sim *s, NdGroupId group, uint64_t index, LedgerEntry *e, uint1
 		oracle_apply(s, group, index, e);
 	}
 	else if (commit && e->n_keys > 0)
-		own(l, e, index, index);
+		own(l, e, index, index, index);
 	else
 		l->aborts += e->entry_kind == ENTRY_TXN;
 	if (e->txn.node < SIM_NODES_MAX && e->txn.incarnation > l->fence[e->txn.node])
@@ -824,6 +845,15 @@ static uint64_t place_of_order(Sim *s, const EntryHeader *h)
 	if (request != NULL && request->order == 0)
 		request->order = entry_is_relayed(h) ? 2 * s->n_relayed++ + 1 : 2 * h->position;
 	return request != NULL && entry_is_relayed(h) ? request->order : 2 * h->position;
+}
+
+static bool lets_owner_wait(const EntryHeader *h)
+{
+	NdReader	r;
+
+	nd_reader_init(&r, h->body, h->body_len);
+	(void) nd_read_varint(&r);
+	return nd_read_u8(&r) == 1 && !r.failed;
 }
 
 static void ledger_add(Host *h, const NodeDelivery *d, const RaftEntry *raw, uint64_t hash)
@@ -887,6 +917,7 @@ static void ledger_add(Host *h, const NodeDelivery *d, const RaftEntry *raw, uin
 	for (uint32_t i = 0; i < e->n_read_keys; i++)
 		e->read_keys[i] = entry_read(&d->header, i);
 	e->waits = entry_reserve_waits(&d->header, &e->age);
+	e->waits_as_owner = e->waits && lets_owner_wait(&d->header);
 	e->n_chunks = d->header.n_chunks;
 	cap = 0;
 	e->chunks = sim_grow(NULL, &cap, e->n_chunks + 1, sizeof *e->chunks);

@@ -71,9 +71,9 @@ NdBlob *clients_encode(EntryKind kind, uint16_t flags, TxnId txn, uint64_t base,
 			nd_buf_varint(&buf, reads->rows[i].key);
 			nd_buf_varint(&buf, reads->rows[i].was);
 		}
-		/* A first byte of 1 would let an owner wait (entry.h), which checks.c does not model. */
+		/* A first byte of 1 lets an owner wait (entry.h). */
 		for (uint32_t i = 0; i < pad; i++)
-			nd_buf_u8(&buf, kind == ENTRY_RESERVE && i == 0 ? 0 : (uint8_t) (txn.counter + i));
+			nd_buf_u8(&buf, kind == ENTRY_RESERVE && i == 0 ? txn.counter % 4 != 0 : (uint8_t) (txn.counter + i));
 		if (!buf.failed)
 			blob = nd_blob_new(buf.data, (uint32_t) buf.len);
 	}
@@ -540,7 +540,8 @@ static void go_on(Sim *s, Client *c)
 	if (c->state == CLIENT_RESERVING || c->state == CLIENT_TURN)
 	{
 		read_again(&s->hosts[c->node], c, true);
-		if (c->n_extra < 3 && nd_random_below(&s->client_rng, 6) == 0)
+		/* In some runs most owners ask for more, so that they meet in the queue. */
+		if (c->n_extra < 3 && nd_random_below(&s->client_rng, 6) < (s->seed % 4 == 1 ? 5 : 1))
 		{
 			c->extra[c->n_extra++] = any_lock(s, c->group);
 			c->more = true;
@@ -608,11 +609,12 @@ static void forget(Sim *s, Client *c)
 /*
  * Some lose patience while there are faults: by a CANCEL, or they leave the queue and try without. Behind that everybody's turn comes, unless nobody ends what a life that is
  * over has left (orphan.c), or a snapshot has passed the turn and its end by age: a session stops to wait by itself (queue_timed_out()).
+ * An owner that waits for more keys can be in a deadlock, so it always loses patience in the end.
  */
 static void queued(Sim *s, Client *c)
 {
 	check_turn(&s->hosts[c->node], c->group, c->txn, c->read_index, false);
-	if ((s->phase == PHASE_HEAL && s->o.node.orphan_ticks > 0 && !check_turn_over(s, c->group, c->txn)) || nd_random_below(&s->client_rng, 4) > 0)
+	if ((s->phase == PHASE_HEAL && c->reserves == 1 && s->o.node.orphan_ticks > 0 && !check_turn_over(s, c->group, c->txn)) || nd_random_below(&s->client_rng, 4) > 0)
 		wake(s, c, WATCH_US);
 	else if (nd_random_below(&s->client_rng, 2) > 0)
 		propose(s, c, CLIENT_CANCELLING, ENTRY_CANCEL);

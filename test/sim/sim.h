@@ -184,6 +184,7 @@ typedef struct LedgerEntry
 	EntryKey	read_keys[SIM_READS_MAX];
 	SimReads	reads;
 	bool		waits;			/* RESERVE: it may wait */
+	bool		waits_as_owner;	/* even if its id owns keys */
 	uint64_t	age;
 	uint32_t	n_chunks;
 	uint64_t   *chunks;
@@ -221,6 +222,7 @@ typedef struct Reservation
 	uint64_t	index;
 	uint64_t	ends;			/* by age, behind this entry; 0: not */
 	bool		marker;			/* an open one: its outcome alone ends it */
+	uint64_t	place;			/* in the queue: `index`, or the earlier place of an owner that waits */
 } Reservation;
 
 typedef struct Leadership
@@ -238,7 +240,7 @@ typedef struct Ledger
 	Reservation *reservations;
 	uint32_t	n_reservations;
 	uint32_t	cap_reservations;
-	Reservation *waiting;		/* in log order */
+	Reservation *waiting;		/* in the order of their places */
 	uint32_t	n_waiting;
 	uint32_t	cap_waiting;
 	Reservation *turns;			/* of those that waited: behind entry `index`; all that ever came */
