@@ -94,7 +94,8 @@ def load(c, server, scale):
             run(session, "VACUUM")
     cluster.poll("autovacuum has analyzed the tables", lambda: not any(c.execute(
         node, "SELECT 1 FROM pg_stat_user_tables WHERE n_mod_since_analyze > 50 + n_live_tup / 10"
-        " AND schemaname = 'public' AND pg_relation_size(relid) > 0") for node in c),
+        " AND schemaname = 'public' AND relid IN (SELECT shard_name FROM nodedb.shards"
+        " WHERE is_local)") for node in c),
         LOAD_SECONDS, 1)
     cluster.poll("statistics", lambda: all(has_statistics(c, node) for node in c), LOAD_SECONDS, 1)
     set_everywhere(c, "autovacuum = off")

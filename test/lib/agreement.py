@@ -24,7 +24,8 @@ _SETTINGS = ("nodedb.read_consistency=local timezone=UTC datestyle=ISO intervals
 _TABLES = """SELECT c.oid::regclass, pg_table_size(c.oid)
     FROM pg_class c JOIN pg_am a ON a.oid = relam
     WHERE amname = 'nodedb' AND relkind = 'r' AND relpersistence = 'p'
-    AND relnamespace <> 'nodedb'::regnamespace AND pg_relation_size(c.oid) > 0"""
+    AND relnamespace <> 'nodedb'::regnamespace
+    AND (pg_stat_file(pg_relation_filepath(c.oid), true)).size > 0"""
 _DIGEST = "SELECT %d, count(*), sum(hashtextextended(ROW(t.*)::text, 0)) FROM ONLY %s t"
 
 

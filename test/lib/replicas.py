@@ -5,6 +5,11 @@ Each function takes a cluster.Cluster. Nodes are the cluster's numbers, not node
 import time
 
 SETTLE_SECONDS = 120
+# The bytes of a table's heap on the session's node, where pg_relation_size() would ask a replica.
+# The first call takes a lock, and so waits for a transaction that is dropping the rows.
+STORED_BYTES = """(SELECT coalesce(sum(size), 0) FROM generate_series(0, 99) segment,
+    pg_stat_file(CASE WHEN pg_relation_is_updatable({0}, false) >= 0 THEN pg_relation_filepath({0})
+        END || coalesce('.' || nullif(segment, 0), ''), true))"""
 
 
 def _call(c, sql, *params):
@@ -74,8 +79,9 @@ def place(c, group, nodes):
 
 def stored_bytes(c, node, table, database=None):
     """Return the size of the heap files that the node has for a table and its shards."""
-    return int(c.value(node, "SELECT coalesce(sum(pg_relation_size(oid)), 0) FROM pg_class"
-                       " WHERE $1::regclass IN (oid, pg_partition_root(oid)) AND relkind = 'r'",
+    return int(c.value(node, "SELECT coalesce(sum(%s), 0) FROM pg_class WHERE relkind = 'r'"
+                       " AND $1::regclass IN (oid, pg_partition_root(oid))"
+                       % STORED_BYTES.format("oid"),
                        table, consistency="local", database=database))
 
 
@@ -87,7 +93,7 @@ def check_stored(c, database=None):
     """
     for node in c.data_nodes():
         left = c.execute(node, "SELECT shard_name FROM nodedb.shards"
-                         " WHERE NOT is_local AND pg_relation_size(shard_name) > 0",
+                         " WHERE NOT is_local AND %s > 0" % STORED_BYTES.format("shard_name"),
                          consistency="local", database=database)
         if left:
             raise AssertionError("node %d still stores rows of %r" % (node, left))

@@ -6,9 +6,10 @@ with plain heap tables. Rows, SQLSTATEs and error details must be equal, and the
 with the same rows. test/pg-suite runs PostgreSQL's own suites in the same way.
 """
 import os
+import re
 import signal
 
-from harness import Error, equal, fails, main, poll, setup, test
+from harness import Error, equal, fails, long_test, main, poll, setup, test
 from postgres import MAJOR
 import replicas
 import untidy
@@ -443,6 +444,108 @@ def a_tuple_id_is_not_used_on_another_replica(c):
         end_branch(c, name)
         blocker.execute("SELECT pg_advisory_unlock(1)")
         fails("40001", session.result)
+
+
+SIZES = ("pg_relation_size(oid), pg_relation_size(oid, 'fsm'), pg_table_size(oid),"
+         " pg_indexes_size(oid), pg_total_relation_size(oid)")
+PARTS = """WITH t AS (SELECT oid, reltoastrelid AS toast FROM pg_class WHERE oid = $1::regclass)
+    SELECT %s FROM t, unnest(ARRAY[t.oid, (SELECT indexrelid FROM pg_index WHERE indrelid = t.oid),
+        toast, (SELECT indexrelid FROM pg_index WHERE indrelid = toast)]) part (id)
+    WHERE id <> 0""" % SIZES.replace("(oid", "(id")
+BACKFILL = """DO $$BEGIN FOR p IN 0..(%s) - 1 LOOP
+    UPDATE {0} SET n = 1 WHERE %s; END LOOP; END$$"""
+PAGE = "ctid >= format('(%s,0)', p)::tid AND ctid < format('(%s,0)', p + 1)::tid"
+BOUNDS = ("pg_relation_size('{0}') / 8192",
+          "SELECT pg_relation_size(oid) / 8192 FROM pg_class WHERE relname = '{0}'",
+          "SELECT relpages FROM pg_class WHERE relname = '{0}'")
+
+
+def create_measured_tables(c, placed, sharded):
+    for table, call in ((placed, "place_table('%s', 2)"),
+                        (sharded, "create_distributed_table('%s', 'id', shards => 3)")):
+        c.execute(1, "CREATE TABLE %s (id int PRIMARY KEY, n int, v text)" % table)
+        c.execute(1, "SELECT nodedb." + call % table)
+        c.execute(replica(c), "INSERT INTO %s SELECT generate_series(1, 60), 0, repeat('x', 900)"
+                  % table)
+
+
+@test
+def a_backfill_by_page_updates_every_row_or_fails(c):
+    create_measured_tables(c, "filled", "refilled")
+    pairs = "(tableoid, ctid) IN (SELECT tableoid, ctid FROM {0} WHERE %s)" % PAGE
+    for node, table, batch, sqlstate in (
+            (coordinator(c), "filled", PAGE, "55000"), (coordinator(c), "refilled", PAGE, "0A000"),
+            (coordinator(c), "refilled", pairs, "55000"), (replica(c), "refilled", PAGE, "0A000"),
+            (replica(c), "refilled", pairs, None), (replica(c), "filled", PAGE, None)):
+        for bound in BOUNDS:
+            if "relpages" in bound:
+                c.execute(node, "ANALYZE " + table)
+            backfill = (BACKFILL % (bound, batch)).format(table)
+            if sqlstate is not None:
+                fails(sqlstate, c.execute, node, backfill)
+                continue
+            c.execute(node, backfill)
+            equal(len(c.execute(node, "UPDATE %s SET n = 0 WHERE n = 1 RETURNING 1" % table)), 60)
+    for node in c:
+        poll("relpages", lambda: int(c.value(node, BOUNDS[2].format("refilled"))) > 0)
+
+
+@test
+def sizes_are_those_of_a_replica_and_of_all_shards(c):
+    here, holders = coordinator(c), replicas.holders(c, GROUP)
+    create_measured_tables(c, "sized", "summed")
+    c.execute(replica(c), """INSERT INTO sized SELECT 0, 0, string_agg(md5(i::text), '')
+        FROM generate_series(1, 2000) i; CREATE ROLE exporter;
+        CREATE TABLE own (id int) PARTITION BY HASH (id);
+        CREATE TABLE own_p0 PARTITION OF own FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+        INSERT INTO own VALUES (1)""")
+    c.wait_caught_up()
+    sums = "SELECT %s FROM pg_partition_tree($1) shard (oid) WHERE isleaf" % re.sub(
+        r"pg_\w+\(.*?\)", r"sum(\g<0>)", SIZES)
+    poll("a replica's sizes", lambda: c.execute(here, PARTS, "sized") in [
+        c.execute(node, PARTS, "sized") for node in holders])
+    equal([int(row[0]) > 8192 for row in c.execute(here, PARTS, "sized")], [True] * 4)
+    for node in here, replica(c):
+        poll("the sums", lambda: c.execute(node, PARTS, "summed") == [
+            c.execute(node, sums, name)[0] for name in ("summed", "summed_pkey")])
+    equal(c.value(here, "SELECT pg_total_relation_size('own')"), "0")
+    equal(replicas.stored_bytes(c, here, "sized"), 0)
+    with c.connect(here) as session:
+        session.execute("""BEGIN READ ONLY; SET LOCAL ROLE exporter;
+            SET LOCAL parallel_setup_cost = 0; SET LOCAL min_parallel_table_scan_size = 0;
+            SET LOCAL parallel_leader_participation = off""")
+        equal(session.execute("SELECT count(*) FROM pg_class WHERE (%s) IS NOT NULL" % SIZES),
+              session.execute("SELECT count(*) FROM pg_class"))
+        # The transaction has kept no lock, here or on a replica.
+        oid = session.value("SELECT 'sized'::regclass::oid")
+        c.execute(replica(c), "SET lock_timeout = '20s'; DROP TABLE sized")
+        equal(session.value("SELECT pg_table_size(%s)" % oid), None)
+        session.execute("""COMMIT; BEGIN; SET LOCAL nodedb.default_data_group = 2;
+            CREATE TABLE sized (id int PRIMARY KEY); INSERT INTO sized VALUES (1);
+            ALTER TABLE summed_0 RENAME TO summed_first""")
+        equal(session.execute("SELECT pg_relation_size('sized'), pg_indexes_size('sized'),"
+                              " pg_relation_size('summed_first') > 0"), [("8192", "16384", "t")])
+        session.execute("ROLLBACK")
+        equal(session.notices, [])
+
+
+@long_test
+def a_size_fails_without_a_replica_but_the_views_do_not(c):
+    here, holders = coordinator(c), replicas.holders(c, GROUP)
+    create_measured_tables(c, "absent", "scattered")
+    with c.connect(here, consistency="local") as session:
+        session.execute("SET nodedb.commit_timeout = 500")
+        try:
+            for node in holders:
+                c.stop(node)
+            for name in "absent", "absent_pkey", "scattered":
+                fails("57P03", session.execute, "SELECT pg_total_relation_size('%s')" % name)
+            equal(session.execute("SELECT group_id FROM nodedb.replicas WHERE bytes > 0"), [("1",)])
+            equal(session.value("SELECT count(bytes) FROM nodedb.shards WHERE group_id = 2"), "0")
+        finally:
+            for node in holders:
+                c.start(node)
+    c.wait_ready()
 
 
 main()

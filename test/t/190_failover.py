@@ -365,10 +365,6 @@ def batches_of_pages_stay_on_one_node(c):
             fails("55000", c.execute, other, statement)
         c.execute(node, listed)
     fails("42501", c.execute, 1, "SET LOCAL ROLE pg_monitor; SELECT nodedb.reset_ctids('item')")
-    for node, warnings in (1, 0), (HERE, 1):
-        with c.connect(node) as session:
-            session.execute("SELECT pg_relation_size('item'), pg_table_size('item')")
-            equal(len(session.notices), warnings)
 
 
 @test

@@ -85,8 +85,8 @@ def a_change_of_a_type_does_not_deadlock_with_a_writer_of_two_shards(c):
 @long_test
 def a_branch_lets_its_node_catch_up_before_it_locks_the_other_shards(c):
     keys = create(c, "late", "n int, pad text")
-    shards = c.execute(1, "SELECT pg_relation_size(relid) > 0, relid"
-                       " FROM pg_partition_tree('late') WHERE isleaf ORDER BY relid::text")
+    shards = c.execute(1, "SELECT is_local, shard_name FROM nodedb.shards"
+                       " WHERE table_name = 'late'::regclass ORDER BY shard")
     remote = next(key for key, (stored, _) in zip(keys, shards) if stored == "f")
     own = [key for key, (stored, _) in zip(keys, shards) if stored == "t"]
     with Session(c, 1) as session, Session(c, 1) as writer:

@@ -39,6 +39,16 @@ def check_row_locks(c):
             fails("55P03", second.execute, "SELECT FROM near FOR UPDATE NOWAIT")
 
 
+def check_sizes(c):
+    """A node of this release gets the sizes of a remote table from replicas of either release."""
+    here = replicas.node_without(c, 2)
+    sizes = ("SELECT pg_relation_size('far'), pg_table_size('far'), pg_indexes_size('far'),"
+             " pg_total_relation_size('far'), pg_relation_size('far_n_idx')")
+    poll("a replica's sizes", lambda: c.execute(here, sizes) in [
+        c.execute(node, sizes) for node in replicas.holders(c, 2)])
+    c.execute(here, "SELECT pg_relation_size(oid), pg_relation_size(oid, 'vm') FROM pg_class")
+
+
 def is_exact(c):
     c.execute(1, "TRUNCATE probe; INSERT INTO probe VALUES ('1.2345678')")
     return c.value(2, "SELECT seg_lower(s) FROM probe") == "1.2345678"
@@ -53,7 +63,8 @@ def values_are_text_and_then_binary(c):
         CREATE EXTENSION seg; CREATE TYPE mood AS ENUM ('ok');
         CREATE TYPE pair AS (m mood, t regclass);
         CREATE TABLE near (n int, s seg, p pair, m mood[]); CREATE TABLE far (LIKE near);
-        SELECT nodedb.place_table('far', 2); CREATE TABLE probe (s seg)""")
+        SELECT nodedb.place_table('far', 2); CREATE INDEX ON far (n);
+        CREATE TABLE probe (s seg)""")
     write_from_every_node(c, 1)
     for node in c:
         equal(is_exact(c), False)
@@ -71,6 +82,7 @@ def values_are_text_and_then_binary(c):
             poll("the binary format", lambda: is_exact(c))
         write_from_every_node(c, node + 1)
         check_row_locks(c)
+        check_sizes(c)
         replicas.place(c, 2, [1, 3] if node % 2 else [2, 3])
     c.execute(2, "DELETE FROM audit")
     for node in c:

@@ -48,7 +48,8 @@ extern Replacement nodedb_advisory_lock, nodedb_advisory_lock_shared, nodedb_try
 extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel_backend,
 	nodedb_pg_terminate_backend;
 /* sizes.c */
-extern Replacement sizes_relation_size, sizes_table_size;
+extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
+	sizes_total_relation_size;
 /* state/member/snapshot_names.c */
 extern Replacement nodedb_export_snapshot;
 
@@ -112,6 +113,8 @@ static const Redirection redirections[] = {
 	{F_PG_TERMINATE_BACKEND, nodedb_pg_terminate_backend, SINCE_0_6},
 	{F_PG_RELATION_SIZE_REGCLASS_TEXT, sizes_relation_size, SINCE_0_6},
 	{F_PG_TABLE_SIZE, sizes_table_size, SINCE_0_6},
+	{F_PG_INDEXES_SIZE, sizes_indexes_size, SINCE_0_6},
+	{F_PG_TOTAL_RELATION_SIZE, sizes_total_relation_size, SINCE_0_6},
 };
 
 static PGFunction originals[lengthof(redirections)];

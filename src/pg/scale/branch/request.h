@@ -51,6 +51,10 @@ extern void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot
 
 extern void analyze_serve(StringInfo request, StringInfo reply);
 
+/* ---- sizes.c ---- */
+
+extern void sizes_serve(StringInfo request, StringInfo reply);
+
 /* ---- scans.c ---- */
 
 extern void scans_open(StorageOp op, Relation rel, StringInfo request, StringInfo reply);

@@ -48,6 +48,7 @@ static const RemoteHandler handlers[REMOTE_SERVICES] = {
 	[REMOTE_SERVICE_SIZES] = split_plan_serve_sizes,
 	[REMOTE_SERVICE_FAILOVER] = branch_failover_serve,
 	[REMOTE_SERVICE_TABLE_LOCK] = storage_serve_table_locks,
+	[REMOTE_SERVICE_RELATION_SIZE] = sizes_serve,
 };
 
 RemoteHeader branch_request;

@@ -13,6 +13,7 @@
 #include "statistics.h"
 
 #include "protocol.h"
+#include "sizes.h"
 
 #include "hooks.h"
 #include "placement.h"
@@ -184,15 +185,20 @@ static void analyze_table(Relation rel)
 	MemoryContextDelete(context);
 }
 
+/* Returns NULL if the table is skipped or has been dropped. */
+static Relation open_for_completion(Oid relid, bool skips_locked)
+{
+	if (!skips_locked)
+		LockRelationOid(relid, ShareUpdateExclusiveLock);
+	else if (!ConditionalLockRelationOid(relid, ShareUpdateExclusiveLock))
+		return NULL;
+	return try_relation_open(relid, NoLock);
+}
+
 static void complete_target(const Target *target, bool analyzes, bool skips_locked)
 {
-	Relation rel;
+	Relation rel = open_for_completion(target->relid, skips_locked);
 
-	if (!skips_locked)
-		LockRelationOid(target->relid, ShareUpdateExclusiveLock);
-	else if (!ConditionalLockRelationOid(target->relid, ShareUpdateExclusiveLock))
-		return;
-	rel = try_relation_open(target->relid, NoLock);
 	if (rel == NULL)
 		return;
 	if (analyzes)
@@ -218,6 +224,37 @@ static void complete_command(const VacuumStmt *command, const List *targets)
 		if (((Target *) lfirst(cell))->kind == RELKIND_PARTITIONED_TABLE && analyzes)
 			complete_target(lfirst(cell), analyzes, skips_locked);
 	PopActiveSnapshot();
+}
+
+/* ---- sharded tables ---- */
+
+/* PostgreSQL records no pages for a partitioned table, but an application expects a plain one. */
+static void record_pages_of_shards(Relation rel)
+{
+	BlockNumber pages;
+
+	CommandCounterIncrement();
+	pages = sizes_parent_pages(RelationGetRelid(rel));
+	if (pages != InvalidBlockNumber)
+		statistics_set_size(rel, pages, rel->rd_rel->reltuples);
+}
+
+static void complete_sharded_tables(const VacuumStmt *command)
+{
+	bool skips_locked = has_option(command, "skip_locked");
+	ListCell *cell;
+
+	foreach (cell, tables_of(command))
+	{
+		Oid relid = lfirst_oid(cell);
+		Relation rel;
+
+		if (sizes_shards(relid) == NIL || !may_maintain(relid) ||
+			(rel = open_for_completion(relid, skips_locked)) == NULL)
+			continue;
+		record_pages_of_shards(rel);
+		relation_close(rel, NoLock);
+	}
 }
 
 /* ---- asking other nodes ---- */
@@ -301,6 +338,8 @@ void remote_analyze_utility(UtilityCall *call)
 	utility_next(call);
 	if (targets != NIL)
 		complete_command(command, targets);
+	if (databases_current_is_replicated())
+		complete_sharded_tables(command);
 	if (is_analyze(command) && nodedb_replicate_ddl && cluster_runs_0_7() &&
 		databases_current_is_replicated())
 		request_tables(command);
@@ -379,7 +418,10 @@ static void analyze_for_request(Relation rel)
 		statistics_analyze_parent(rel);
 	}
 	else
+	{
 		statistics_analyze_locally(rel);
+		record_pages_of_shards(rel);
+	}
 }
 
 void statistics_execute_request(StringInfo body)

@@ -5,10 +5,12 @@
  * find it empty. A parallel worker has no branch, and could not see the transaction's changes in one.
  */
 #include "index_limits.h"
+#include "sizes.h"
 #include "storage_internal.h"
 
 #include "capture/index_values.h"
 #include "hooks.h"
+#include "placement.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 #include "util/user_code.h"
@@ -55,8 +57,11 @@ static bool calls_queries(Node *node, void *context)
 
 PlannedStmt *remote_plan(Query *query, PlannerCall *call)
 {
+	/* A prepared statement can outlast the setting of a factor, which needs several groups. */
+	bool needs_size = placement_groups() > 1 && sizes_prepare_query(query);
+
 	if ((call->options & CURSOR_OPT_PARALLEL_OK) && replicas_lack_groups() &&
-		calls_queries((Node *) query, NULL))
+		(needs_size || calls_queries((Node *) query, NULL)))
 		call->options &= ~CURSOR_OPT_PARALLEL_OK;
 	return planner_next(query, call);
 }

@@ -72,7 +72,8 @@ typedef enum RemoteService
 	REMOTE_SERVICE_FRAGMENT = 6,
 	REMOTE_SERVICE_SIZES = 7,
 	REMOTE_SERVICE_FAILOVER = 8,
-	REMOTE_SERVICE_TABLE_LOCK = 9, /* only if cluster_runs_0_7() */
+	REMOTE_SERVICE_TABLE_LOCK = 9,	   /* only if cluster_runs_0_7() */
+	REMOTE_SERVICE_RELATION_SIZE = 10, /* likewise */
 	REMOTE_SERVICES
 } RemoteService;
 

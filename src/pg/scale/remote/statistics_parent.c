@@ -8,6 +8,7 @@
  * analysis functions process that sample.
  */
 #include "sample.h"
+#include "sizes.h"
 #include "statistics.h"
 
 #include "placement.h"
@@ -278,7 +279,7 @@ void statistics_analyze_parent(Relation parent)
 		BuildRelationExtStatistics(parent, true, sample.total_rows, sample.count, sample.rows,
 								   columns.count, columns.stats);
 	/* statistics_parent_is_due() compares the same sum later, so the sample's count is not used. */
-	statistics_set_size(parent, InvalidBlockNumber, count_rows(leaves));
+	statistics_set_size(parent, sizes_parent_pages(RelationGetRelid(parent)), count_rows(leaves));
 	close_leaves(leaves);
 	rights_back(&rights);
 }
