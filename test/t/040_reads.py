@@ -287,6 +287,18 @@ def materialized_view_shows_the_refresh_of_another_node(c):
 
 
 @test
+def the_size_of_a_table_covers_the_rows_of_another_node(c):
+	"""A backfill by page range takes its bound from the size."""
+	prepare(c, "CREATE TABLE measured (id int)")
+	with lagging(c) as resume, c.connect(READER) as session:
+		c.execute(WRITER, "INSERT INTO measured VALUES (1)")
+		session.send("SELECT pg_relation_size('measured')")
+		sleeps(c, READER, session)
+		resume()
+		equal(session.result(), [("8192",)])
+
+
+@test
 def update_finds_a_row_of_another_node(c):
 	with lagging(c) as resume, c.connect(READER) as session:
 		c.execute(WRITER, "INSERT INTO r VALUES (2, 'new')")

@@ -189,7 +189,7 @@ def damage_survives_a_restart_and_follows_a_template(c):
 @long_test
 def an_update_of_the_extension_covers_all_databases(_):
     version = "SELECT extversion FROM pg_extension WHERE extname = 'nodedb'"
-    with Cluster(nodes=2, version="0.5") as old:
+    with Cluster(nodes=2, version="0.5", scope="database") as old:
         databases = [Database(old, name) for name in ("nodedb", "one", "two")]
         for database in databases[1:]:
             database.create()

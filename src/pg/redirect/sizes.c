@@ -7,7 +7,8 @@
  *
  * Invariants:
  * 1. A size that no replica can report raises an error.
- * 2. No lock is held while another node is asked, so a size query cannot deadlock with a schema
+ * 2. The size of a table covers the rows that a read would find.
+ * 3. No lock is held while another node is asked, so a size query cannot deadlock with a schema
  *    change. The relation is examined again afterwards, and measured again if it has changed.
  */
 #include "nodedb.h"
@@ -17,6 +18,7 @@
 #include "placement.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/sizes.h"
+#include "session/read.h"
 #include "session/read_partial.h"
 #include "state/replica/replicas.h"
 #include "util/catalog_scan.h"
@@ -159,12 +161,25 @@ static int64 measure_elsewhere(Oid relid, const Location *location, SizeQuestion
 	return sum;
 }
 
+/* A node that is not the origin of a commit may not have applied it yet. */
+static void await_local_commits(Oid relid)
+{
+	NdGroupId group;
+
+	if (MyBackendType != B_BACKEND || !nodedb_relid_is_distributed(relid))
+		return;
+	group = placement_group(relid);
+	if (!replicas_group_is_remote(group))
+		read_await_group(group);
+}
+
 static int64 measure_relation(Oid relid, SizeQuestion question)
 {
 	Location measured = {0};
 	int64 bytes = SIZE_MISSING;
 	Relation rel;
 
+	await_local_commits(relid);
 	while ((rel = try_relation_open(relid, AccessShareLock)) != NULL)
 	{
 		Location location = locate_rows(rel);

@@ -486,6 +486,16 @@ read_know(NdGroupId group)
 }
 
 void
+read_await_group(NdGroupId group)
+{
+	ReadGroups	one = {.some = bms_make_singleton((int) group)};
+
+	if (read_wanted())
+		(void) read_wait(&one, false);
+	bms_free(one.some);
+}
+
+void
 read_know_groups(void)
 {
 	read_know(ND_GROUP_META);
