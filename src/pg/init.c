@@ -10,6 +10,7 @@
 #include "advisory/advisory.h"
 #include "redirect/redirect.h"
 #include "apply/maintenance.h"
+#include "state/applier/give_way.h"
 #include "apply/prefetch.h"
 #include "apply/parallel.h"
 #include "state/applier/aside_list.h"
@@ -98,6 +99,7 @@ static const ShmemModule modules[] = {
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
 	{schema_version_shmem_size, schema_version_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
+	{give_way_shmem_size, give_way_shmem_init},
 	{prefetch_shmem_size, prefetch_shmem_init},
 	{stop_event_shmem_size, stop_event_shmem_init},
 	{adoption_shmem_size, adoption_shmem_init},

@@ -28,6 +28,7 @@
  *             database-copied    ... the hidden database is committed
  *             database-named     ... it is prepared, named and marked, which is not committed
  *             database-hidden    DROP DATABASE has hidden the database, which is not committed
+ *             database-cleanup   the cleanup worker has started, and has removed nothing
  *             indexes-listing    the search for indexes that are set aside has its snapshot, and has looked at no file
  *             before-unlink      an applier has committed and released its locks, and has not deleted the files that it dropped
  *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed

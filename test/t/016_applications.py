@@ -138,6 +138,62 @@ def maintenance_without_a_cluster_lock_blocks_the_applier_for_a_limited_time(c: 
         equal((session.end(), "nodedb.maintenance_wait" in str(session.error)), ("57014", True))
 
 
+@contextlib.contextmanager
+def rebuilding(c: Cluster, table: str, command: str, *settings: str) -> Iterator[Session]:
+    """The command is queued behind a reader, so it blocks the table as if it were slow."""
+    queued = f"SELECT 1 FROM pg_locks WHERE relation = '{table}'::regclass AND NOT granted"
+    with Session(c, 1, *settings) as session:
+        with Session(c, 1, f"BEGIN; LOCK TABLE {table} IN ROW EXCLUSIVE MODE") as holder:
+            session.start(command)
+            poll(command + " to wait", lambda: holder.value(queued), interval=0.02)
+            yield session
+            holder.execute("ROLLBACK")
+        session.end()
+
+
+@test
+def maintenance_of_a_table_that_commits_need_gives_way(c: Cluster) -> None:
+    file = "SELECT pg_relation_filenode('nodedb.ledger')"
+    before = c.value(1, file)
+    with Session(c, 1, "SET statement_timeout = '4s'") as user:
+        with rebuilding(c, "nodedb.ledger", "VACUUM FULL nodedb.ledger") as session:
+            user.execute("UPDATE keep.shelf SET k = 80")
+        equal((session.outcome, c.value(1, file) != before), ("ok", True))
+        with rebuilding(c, "nodedb.ledger", "VACUUM FULL nodedb.ledger",
+                        "SET nodedb.maintenance_wait = 400") as session:
+            user.execute("UPDATE keep.shelf SET k = 81")
+            equal(session.end(), "ok")
+            equal("could not rebuild" in session.connection.notices[-1], True)
+
+
+@long_test
+def maintenance_of_catalogs_gives_way(c: Cluster) -> None:
+    """A schema change of another node needs the catalog, and does not wait for it."""
+    change = "CREATE SCHEMA brief; CREATE VIEW brief.v AS SELECT; DROP SCHEMA brief CASCADE"
+    file = "SELECT pg_relation_filenode('pg_depend_depender_index')"
+    for command in ("REINDEX SYSTEM " + c.database, "REINDEX SCHEMA pg_catalog", "VACUUM FULL",
+                    "REINDEX TABLE pg_depend", "CLUSTER pg_depend USING pg_depend_depender_index"):
+        before = c.value(1, file)
+        with rebuilding(c, "pg_depend", command) as session:
+            c.execute(2, "SET LOCAL statement_timeout = '4s'; " + change)
+        equal((session.outcome, c.value(1, file) != before), ("ok", True), command)
+    with rebuilding(c, "pg_depend", "BEGIN; REINDEX TABLE pg_depend") as session:
+        c.execute(2, change)
+        equal(session.end(), "55006")
+
+
+@long_test
+def vacuum_truncates_a_large_table_in_steps(c: Cluster) -> None:
+    with Session(c, 1, "SET nodedb.replicate_ddl = off") as session:
+        session.execute("""CREATE UNLOGGED TABLE drained (note char(900)) USING heap
+            WITH (fillfactor = 10, autovacuum_enabled = off);
+            INSERT INTO drained SELECT 'x' FROM generate_series(1, 100000); DELETE FROM drained""")
+        session.execute("VACUUM VERBOSE drained")
+        equal(sum(": truncated " in notice for notice in session.connection.notices) > 1, True)
+        equal(session.value("SELECT pg_relation_size('drained')"), "0")
+        session.execute("DROP TABLE drained")
+
+
 @test
 def node_whose_commits_are_held_up_is_not_ready(c: Cluster) -> None:
     reason = "SELECT reason FROM nodedb.ready()"

@@ -426,6 +426,54 @@ def copy_gives_way_to_a_change_of_its_template(c):
     wait_for_cleanup(c)
 
 
+@test
+def owner_can_be_dropped_before_the_cleanup(c):
+    rows = "SELECT count(*) FROM pg_shdepend WHERE dbid = $1"
+    run(c, 1, "CREATE ROLE tenant LOGIN", "CREATE DATABASE rented OWNER tenant")
+    run(c, 1, "CREATE TABLE t (id int)", database="rented", user="tenant")
+    oid = described(c, "rented")[0]
+    for i in c:
+        stop_applier(c, i, "database-cleanup")
+    try:
+        run(c, 2, "DROP DATABASE rented")
+        equal("0" in [c.value(i, rows, oid) for i in c], False, "the commit has left the rows")
+        run(c, 3, "DROP ROLE tenant")
+        equal(on_each(c, "postgres", "SELECT to_regrole('tenant')"), [None] * 3)
+    finally:
+        for i in c:
+            stop_applier(c, i, "")
+            release(c, i, "database-cleanup")
+    wait_for_cleanup(c)
+    equal([c.value(i, rows, oid) for i in c], ["0"] * 3)
+
+
+@long_test
+def move_gives_way_to_a_later_session_of_another_node(c):
+    run(c, 1, "CREATE DATABASE moving")
+    run(c, 1, "CREATE TABLE t (id int)", database="moving")
+    run(c, 1, HERE_ONLY, "SET allow_in_place_tablespaces = on", "CREATE TABLESPACE far LOCATION ''")
+    checkpointer = int(c.value(
+        1, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
+    with Session(c, 1) as session:
+        os.kill(checkpointer, signal.SIGSTOP)
+        try:
+            session.start("ALTER DATABASE moving SET TABLESPACE far")
+            poll("the move to begin", lambda: c.execute(
+                1, "SELECT 1 FROM pg_stat_activity WHERE wait_event ~ '^Checkpoint(Start|Done)'"))
+            run(c, 2, "INSERT INTO t VALUES (1)", database="moving")
+            run(c, 1, "SET statement_timeout = '4s'", "SELECT FROM nodedb.sequences")
+            equal(session.end(), "55006")
+        finally:
+            os.kill(checkpointer, signal.SIGCONT)
+    run(c, 1, "ALTER DATABASE moving SET TABLESPACE far")
+    equal(on_each(c, "moving", "SELECT count(*) FROM t"), ["1"] * 3)
+    run(c, 1, "DROP DATABASE moving")
+    wait_for_cleanup(c)
+    poll("the hidden database to go", lambda: not c.execute(
+        1, "SELECT 1 FROM pg_database WHERE datname ~ '^nodedb_dropped_'"))
+    run(c, 1, HERE_ONLY, "DROP TABLESPACE far")
+
+
 @long_test
 def drop_does_not_wait_for_a_session_that_is_slow_to_exit(c):
     run(c, 1, "CREATE DATABASE clinging")

@@ -17,7 +17,7 @@ HERE = os.path.dirname(os.path.realpath(__file__))
 
 # A new kind of worker must be added to one of these lists.
 WITHOUT_DATABASE = {"raft worker", "guard", "http", "copy cleaner", "queue worker", "sessions",
-                    "copy sender"}
+                    "copy sender", "vacuum pacer"}
 WITHOUT_USER_CODE = {"leases", "slots", "role commands", "notifier", "stream barriers", "survey",
                      "database cleanup", "token sweep", "comparison queue", "copy receiver",
                      "copy inspector", "database builder"}

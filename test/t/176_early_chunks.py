@@ -337,16 +337,17 @@ def leader_changes_between_chunks(c):
 
 @long_test
 def commit_waits_for_a_node_that_advances_through_early_chunks(c):
-    """Node 2 needs longer than nodedb.bulk_wait for all chunks, but not for one of them."""
+    """Node 2 needs longer than nodedb.bulk_wait even for one chunk."""
     make(
         c,
         TABLE.format("lagging"),
         """CREATE FUNCTION lags(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN
-           IF current_setting('test.lags', true) IS NULL THEN PERFORM pg_sleep(0.01); END IF;
+           IF current_setting('test.lags', true) IS NULL THEN PERFORM
+               pg_sleep(CASE id WHEN 1950 THEN 6 ELSE 0.001 END); END IF;
            RETURN id; END $$""",
     )
     create_local_indexes(c, "lagging", "(lags(id))")
-    settings = ("SET test.lags = off", "SET nodedb.bulk_wait = '10s'")
+    settings = ("SET test.lags = off", "SET nodedb.bulk_wait = '3s'")
     with Session(c, 1, *settings, "SET nodedb.stop_at = 'before-propose'") as origin:
         origin.execute("BEGIN")
         for first in range(0, 2000, 100):

@@ -22,9 +22,11 @@
 #include "kick.h"
 #include "lending.h"
 #include "maintenance.h"
+#include "vacuum_pacer.h"
 #include "walwriter.h"
 
 #include "state/applier/aside_list.h"
+#include "state/applier/give_way.h"
 #include "util/activity.h"
 #include "state/worker/background.h"
 #include "shmem.h"
@@ -429,7 +431,9 @@ nodedb_guard_main(Oid database, MemoryContext context)
 		follow_durability();
 		walwriter_mind();
 		bulk_yield_watch();
-		idle_ms = wait_graph_serve(IDLE_MS);
+		if (give_way_watch())
+			attentive = ATTENTIVE_POLLS;
+		idle_ms = vacuum_pacer_watch(wait_graph_serve(IDLE_MS));
 		sleep = attentive == 0;
 		if (sleep)
 		{

@@ -2,9 +2,9 @@
  * maintenance.c: limits how long maintenance commands can block the applier.
  *
  * Normally the writers of all nodes wait for VACUUM FULL, CLUSTER and REINDEX
- * (ddl/maintenance_locks.c). They do not if the node is not ready, the cluster's lock was lost, or
- * the table is a catalog other than those of large objects. The applier then waits instead, and so
- * do this node's commits and strong reads. After a second, the node reports that it is behind.
+ * (ddl/maintenance_locks.c), or the command gives way (give_way.h). Neither happens if the node is
+ * not ready or the cluster's lock was lost. The applier then waits instead, and so do this node's
+ * commits and strong reads. After a second, the node reports that it is behind.
  * A command may block the applier for nodedb.maintenance_wait on each table. It is then
  * canceled with an error that explains why. The default is below that of nodedb.commit_timeout, so
  * that waiting clients do not time out first.

@@ -6,6 +6,9 @@
  * node's applier wait for the command's lock, and with it every later commit. So the command takes
  * the cluster's table lock first, and the writer waits instead. Other nodes can still read the table.
  *
+ * No such lock keeps the applier away from a system catalog or from one of nodedb's tables. The
+ * command gives way instead (give_way.h), and tries that table again.
+ *
  * PostgreSQL has no hook before it locks a table, and the cluster's lock cannot be taken after it
  * (locks/tables.c). A command that processes several tables in separate transactions therefore runs
  * as one command for each table. This is the innermost utility hook, so that nodedb's other modules
@@ -28,10 +31,11 @@
 #include "placement.h"
 #include "scope.h"
 #include "session/session.h"
+#include "state/applier/give_way.h"
 #include "state/member/databases.h"
-#include "state/member/serving.h"
 #include "state/replica/replicas.h"
 #include "transaction_end.h"
+#include "util/latch_sleep.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
@@ -58,12 +62,15 @@
 #include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "storage/standby.h"
+#include "tcop/pquery.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
+
+#define GIVE_WAY_PAUSE_MS 500
 
 /* VACUUM commits once before it opens its table, so that table's locks outlive one transaction. */
 static struct
@@ -84,6 +91,15 @@ typedef struct CatalogLock
 	TimestampTz began;
 	bool has_table;
 } CatalogLock;
+
+/* The part of a command that processes one table. */
+typedef struct Step
+{
+	const UtilityCall *call;
+	Oid relid; /* the table or one of its indexes */
+	void (*run)(const struct Step *step);
+	VacuumRelation *vacuumed; /* only for VACUUM */
+} Step;
 
 /* ---- relations and privileges ---- */
 
@@ -129,32 +145,60 @@ static bool stores_large_objects(Oid table)
 	return table == LargeObjectRelationId || table == LargeObjectMetadataRelationId;
 }
 
+/* Like table_of(), but a TOAST table counts as part of its table. */
+static Oid main_table_of(Oid relid)
+{
+	Oid table = table_of(relid);
+	ListCell *cell;
+
+	foreach (cell, get_rel_relkind(table) == RELKIND_TOASTVALUE ? list_relations() : NIL)
+		if (((Form_pg_class) lfirst(cell))->reltoastrelid == table)
+			table = ((Form_pg_class) lfirst(cell))->oid;
+	return table;
+}
+
 /*
  * The replicated table that this table, index or TOAST table stores rows of, or InvalidOid. For
  * large objects it is nodedb.large_objects, which all their writers lock.
  */
 static Oid find_replicated_table(Oid relid)
 {
-	Oid table = table_of(relid);
-	ListCell *cell;
+	Oid table = main_table_of(relid);
 
+	if (!databases_current_is_replicated())
+		return InvalidOid;
 	if (stores_large_objects(table))
 		return get_relname_relid("large_objects", nodedb_schema_oid());
-	foreach (cell, get_rel_relkind(table) == RELKIND_TOASTVALUE ? list_relations() : NIL)
-		if (((Form_pg_class) lfirst(cell))->reltoastrelid == table)
-			table = ((Form_pg_class) lfirst(cell))->oid;
 	return has_rows(get_rel_relkind(table)) && get_rel_namespace(table) != nodedb_schema_oid() &&
 				   ddl_relation_scope(table) == DDL_CLUSTER
 			   ? table
 			   : InvalidOid;
 }
 
-static bool includes_replicated_table(const List *relids)
+/* Whether the commit order may need this relation, although no cluster lock protects it. */
+static bool must_give_way(Oid relid)
+{
+	Oid table = main_table_of(relid);
+
+	if (!OidIsValid(table) || nodedb_maintenance_wait < 0 || !give_way_node_serves())
+		return false;
+	if (!databases_current_is_replicated())
+		return IsSharedRelation(table);
+	return IsCatalogRelationOid(table) ? !stores_large_objects(table)
+									   : get_rel_namespace(table) == nodedb_schema_oid();
+}
+
+static bool needs_own_command(Oid relid)
+{
+	return OidIsValid(find_replicated_table(relid)) || must_give_way(relid);
+}
+
+static bool any_needs_own_command(const List *relids)
 {
 	ListCell *cell;
 
 	foreach (cell, relids)
-		if (OidIsValid(find_replicated_table(lfirst_oid(cell))))
+		if (needs_own_command(lfirst_oid(cell)))
 			return true;
 	return false;
 }
@@ -215,13 +259,6 @@ static Oid find_named(const RangeVar *name)
 
 /* ---- the lock ---- */
 
-static bool takes_cluster_locks(void)
-{
-	Serving serving = serving_check();
-
-	return serving.ready || serving.reason == SERVING_BEHIND;
-}
-
 static void try_catalog_lock(void *arg)
 {
 	CatalogLock *lock = arg;
@@ -265,7 +302,7 @@ static Oid exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
 {
 	Oid table = find_replicated_table(relid);
 
-	if (!OidIsValid(table) || !takes_cluster_locks())
+	if (!OidIsValid(table) || !give_way_node_serves())
 		return InvalidOid;
 	/* The guard must be able to abort a block that keeps the lock while its client is idle. */
 	if (IsTransactionBlock())
@@ -356,6 +393,92 @@ static void run_listed(UtilityCall *part, Oid relid)
 	rights_back(&user);
 }
 
+/* ---- giving way ---- */
+
+static void run_attempt(void *step)
+{
+	((Step *) step)->run(step);
+}
+
+/* The abort leaves the active portal and its memory alone, as in a procedure's ROLLBACK. */
+static void restart_transaction(MemoryContext attempt)
+{
+	MemoryContext caller = MemoryContextGetParent(attempt);
+
+	AbortCurrentTransaction();
+	if (ActivePortal != NULL)
+		ActivePortal->portalSnapshot = NULL;
+	StartTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(attempt);
+	latch_sleep(GIVE_WAY_PAUSE_MS, PG_WAIT_EXTENSION);
+	EnsurePortalSnapshotExists();
+}
+
+/* VACUUM also skips a table with a warning if it may not process it, or cannot lock it. */
+static void report_given_up(const Step *step, const char *table)
+{
+	ereport(step->vacuumed != NULL ? WARNING : ERROR,
+			(errcode(ERRCODE_OBJECT_IN_USE),
+			 errmsg("could not rebuild \"%s\" without delaying this node's commits", table),
+			 errdetail("Replication needs this table. The command gave way to it, and has left the "
+					   "table unchanged."),
+			 errhint("Run the command outside a transaction block when there are fewer writes, or "
+					 "drain the node and set nodedb.maintenance_wait to -1 in this session.")));
+}
+
+static void run_step(Step *step)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	TimestampTz began = GetCurrentTimestamp();
+	const char *name = must_give_way(step->relid) ? get_rel_name(table_of(step->relid)) : NULL;
+
+	if (name == NULL)
+	{
+		step->run(step);
+		return;
+	}
+	do
+	{
+		MemoryContext attempt =
+			AllocSetContextCreate(caller, "nodedb maintenance attempt", ALLOCSET_SMALL_SIZES);
+
+		MemoryContextSwitchTo(attempt);
+		if (give_way_try(run_attempt, step))
+		{
+			MemoryContextSwitchTo(caller);
+			MemoryContextDelete(attempt);
+			return;
+		}
+		restart_transaction(attempt);
+	} while (!TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_maintenance_wait));
+	report_given_up(step, name);
+}
+
+static void run_unchanged(const Step *step)
+{
+	UtilityCall part = begin_part(step->call);
+
+	utility_next(&part);
+	end_part(&part);
+}
+
+/* Runs a command that names at most one table, or that needs no splitting. */
+static void run_named(UtilityCall *call, const RangeVar *name, LOCKMODE local_mode, bool may_commit)
+{
+	Step step = {.call = call, .relid = find_named(name), .run = run_unchanged};
+
+	if (!must_give_way(step.relid))
+	{
+		lock_named(name, local_mode, may_maintain);
+		utility_next(call);
+	}
+	else if (may_commit)
+		run_step(&step);
+	else if (!give_way_try(utility_next_callback, call))
+		report_given_up(&step, name->relname);
+}
+
 /* ---- REINDEX ---- */
 
 static bool may_use_tablespace(const ReindexStmt *stmt)
@@ -412,19 +535,7 @@ static List *list_indexed_tables(Oid schema)
 	return tables;
 }
 
-static bool has_large_objects(void)
-{
-	Relation catalog = table_open(LargeObjectMetadataRelationId, AccessShareLock);
-	bool has_any = RelationGetNumberOfBlocks(catalog) > 0;
-
-	table_close(catalog, AccessShareLock);
-	return has_any;
-}
-
-/*
- * The catalogs of REINDEX SYSTEM, with pg_class first, or NIL if one command can process them all.
- * With the option TABLESPACE, PostgreSQL skips them.
- */
+/* The catalogs, with pg_class first. With the option TABLESPACE, PostgreSQL skips them all. */
 static List *list_catalogs(const ReindexStmt *stmt)
 {
 	List *catalogs = list_make1_oid(RelationRelationId);
@@ -433,8 +544,6 @@ static List *list_catalogs(const ReindexStmt *stmt)
 	foreach (cell, stmt->params)
 		if (strcmp(lfirst_node(DefElem, cell)->defname, "tablespace") == 0)
 			return NIL;
-	if (!has_large_objects())
-		return NIL;
 	foreach (cell, list_relations())
 	{
 		Form_pg_class form = lfirst(cell);
@@ -471,10 +580,11 @@ static List *list_reindexed(const ReindexStmt *stmt)
 		return list_concat(PG_REINDEX_DATABASE_INCLUDES_CATALOGS ? list_catalogs(stmt) : NIL,
 						   list_indexed_tables(InvalidOid));
 	schema = get_namespace_oid(stmt->name, true);
-	return OidIsValid(schema) && (object_ownercheck(NamespaceRelationId, schema, GetUserId()) ||
-								  maintains_all_tables())
-			   ? list_indexed_tables(schema)
-			   : NIL;
+	if (!OidIsValid(schema) ||
+		!(object_ownercheck(NamespaceRelationId, schema, GetUserId()) || maintains_all_tables()))
+		return NIL;
+	return list_concat(schema == PG_CATALOG_NAMESPACE ? list_catalogs(stmt) : NIL,
+					   list_indexed_tables(schema));
 }
 
 static void reindex_catalogs(const UtilityCall *call)
@@ -486,10 +596,12 @@ static void reindex_catalogs(const UtilityCall *call)
 	end_part(&part);
 }
 
-static void reindex_listed(const UtilityCall *call, Oid relid, bool concurrently)
+static void reindex_listed(const Step *step)
 {
-	UtilityCall part = begin_part(call);
+	UtilityCall part = begin_part(step->call);
 	ReindexStmt *stmt = castNode(ReindexStmt, part.pstmt->utilityStmt);
+	bool concurrently = is_option_on(stmt->params, "concurrently");
+	Oid relid = step->relid;
 
 	if (stmt->kind != REINDEX_OBJECT_INDEX)
 		stmt->kind = REINDEX_OBJECT_TABLE;
@@ -518,7 +630,7 @@ static bool lock_partitions_of_others(const ReindexStmt *stmt, const List *parti
 	if (may_name_all)
 		return false;
 	foreach (cell, find_all_inheritors(find_named(stmt->relation), NoLock, NULL))
-		if (takes_cluster_locks())
+		if (give_way_node_serves())
 			(void) table_locks_acquire(table_of(lfirst_oid(cell)), ShareLock, TABLE_LOCK_QUEUE);
 	return true;
 }
@@ -530,19 +642,16 @@ static void run_reindex(UtilityCall *call, const ReindexStmt *stmt, bool may_com
 	List *relids = may_commit && may_use_tablespace(stmt) ? list_reindexed(stmt) : NIL;
 	ListCell *cell;
 
-	if (!includes_replicated_table(relids) ||
-		(concurrently && lock_partitions_of_others(stmt, relids)))
+	if (!any_needs_own_command(relids) || (concurrently && lock_partitions_of_others(stmt, relids)))
 	{
-		if (!concurrently)
-			lock_named(stmt->relation, ExclusiveLock, may_maintain);
-		utility_next(call);
+		run_named(call, concurrently ? NULL : stmt->relation, ExclusiveLock, may_commit);
 		return;
 	}
 	if (stmt->kind == REINDEX_OBJECT_DATABASE && PG_REINDEX_DATABASE_INCLUDES_CATALOGS &&
 		linitial_oid(relids) != RelationRelationId)
 		reindex_catalogs(call);
 	foreach (cell, relids)
-		reindex_listed(call, lfirst_oid(cell), concurrently);
+		run_step(&(Step){.call = call, .relid = lfirst_oid(cell), .run = reindex_listed});
 }
 
 /* ---- CLUSTER ---- */
@@ -587,9 +696,10 @@ static bool is_cluster_target(const ClusterStmt *stmt, Oid index)
 	return (stmt->relation != NULL || is_clustered_on(index)) && may_maintain(index);
 }
 
-static void cluster_listed(const UtilityCall *call, Oid index)
+static void cluster_listed(const Step *step)
 {
-	UtilityCall part = begin_part(call);
+	Oid index = step->relid;
+	UtilityCall part = begin_part(step->call);
 	ClusterStmt *stmt = castNode(ClusterStmt, part.pstmt->utilityStmt);
 	RangeVar *name = lock_listed(index, AccessExclusiveLock);
 
@@ -611,14 +721,13 @@ static void run_cluster(UtilityCall *call, const ClusterStmt *stmt, bool may_com
 	foreach (cell, indexes)
 		if (is_cluster_target(stmt, lfirst_oid(cell)))
 			targets = lappend_oid(targets, lfirst_oid(cell));
-	if (!includes_replicated_table(targets))
+	if (!any_needs_own_command(targets))
 	{
-		lock_named(stmt->relation, AccessExclusiveLock, may_maintain);
-		utility_next(call);
+		run_named(call, stmt->relation, AccessExclusiveLock, may_commit);
 		return;
 	}
 	foreach (cell, targets)
-		cluster_listed(call, lfirst_oid(cell));
+		run_step(&(Step){.call = call, .relid = lfirst_oid(cell), .run = cluster_listed});
 }
 
 /* ---- VACUUM FULL ---- */
@@ -651,12 +760,6 @@ static List *list_vacuumed(const VacuumStmt *stmt)
 				lappend(tables, makeVacuumRelation(NULL, lfirst_oid(child), named->va_cols));
 	}
 	return tables;
-}
-
-static bool vacuum_needs_lock(const VacuumRelation *table)
-{
-	return OidIsValid(find_replicated_table(table->oid)) &&
-		   (may_maintain(table->oid) || owns_database());
 }
 
 static void keep_lock(Oid relid)
@@ -713,21 +816,28 @@ static void vacuum_listed(const UtilityCall *call, List *tables, bool locks)
 	end_part(&part);
 }
 
+static void vacuum_one(const Step *step)
+{
+	vacuum_listed(step->call, list_make1(step->vacuumed), true);
+}
+
 static void run_vacuum_full(UtilityCall *call, const VacuumStmt *stmt)
 {
-	List *unlocked = NIL; /* consecutive tables that need no cluster lock share a command */
+	List *unlocked = NIL; /* the other tables share a command if they are consecutive */
 	bool is_split = false;
 	ListCell *cell;
 
 	foreach (cell, list_vacuumed(stmt))
 	{
-		if (!vacuum_needs_lock(lfirst(cell)))
+		VacuumRelation *table = lfirst(cell);
+
+		if (!needs_own_command(table->oid) || !(may_maintain(table->oid) || owns_database()))
 		{
-			unlocked = lappend(unlocked, lfirst(cell));
+			unlocked = lappend(unlocked, table);
 			continue;
 		}
 		vacuum_listed(call, unlocked, false);
-		vacuum_listed(call, list_make1(lfirst(cell)), true);
+		run_step(&(Step){call, table->oid, vacuum_one, table});
 		unlocked = NIL;
 		is_split = true;
 	}
@@ -820,7 +930,7 @@ void maintenance_locks_utility(UtilityCall *call)
 	bool may_commit;
 
 	if (!rebuilds_files(stmt) || apply_active || call->context == PROCESS_UTILITY_SUBCOMMAND ||
-		!databases_current_is_replicated())
+		!(databases_current_is_replicated() || give_way_node_serves()))
 	{
 		utility_next(call);
 		return;

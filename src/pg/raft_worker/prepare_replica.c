@@ -53,6 +53,7 @@ typedef struct Question
 	int attempts;
 	uint64 start_ms;  /* the next attempt may start then */
 	uint64 queued_ms; /* when it last waited for another transaction's bulk applier */
+	uint64 worked_ms; /* about rows: when the bulk applier was last seen working */
 
 	BulkRequest request;
 	uint64 chunks[FLEXIBLE_ARRAY_MEMBER];
@@ -418,7 +419,18 @@ static uint64 count_undelivered(const Question *q)
 	return count;
 }
 
-static void serve_rows(Question *q)
+/*
+ * A number that changes while the bulk applier works, even within one slow chunk. A wait for a lock
+ * does not count, because the guard ends it only at the commit's turn.
+ */
+static uint32 measure_work(Question *q, NodedbBulk *bulk, uint64 now_ms)
+{
+	if (prepare_progress_idle_ms(&q->progress, bulk, now_ms) == 0 && !q->progress.is_locked)
+		q->worked_ms = q->progress.advanced_ms;
+	return pg_atomic_read_u32(&bulk->n_done) + (uint32) q->worked_ms;
+}
+
+static void serve_rows(Question *q, uint64 now_ms)
 {
 	BulkClaim *claim = bulk_find_claim(q->claim.txn);
 	uint32 step = (uint32) -count_undelivered(q);
@@ -434,8 +446,7 @@ static void serve_rows(Question *q)
 	else if (claim == NULL && step == 0)
 		change_result(q, PREPARE_YES);
 	else if (claim != NULL && claim->bulk != NULL)
-		answer_working(q, PREPARE_WAITS_FOR_NOTHING,
-					   step + pg_atomic_read_u32(&claim->bulk->n_done));
+		answer_working(q, PREPARE_WAITS_FOR_NOTHING, step + measure_work(q, claim->bulk, now_ms));
 	else if (claim != NULL && claim->use == BULK_USE_COMMIT && is_queued(claim))
 		answer_working(q, PREPARE_WAITS_FOR_APPLIER, step);
 	else
@@ -459,7 +470,7 @@ bool prepare_replica_turn(uint64 now_ms)
 		Question *q = dlist_container(Question, node, iter.cur);
 
 		if (q->is_about_rows)
-			serve_rows(q);
+			serve_rows(q, now_ms);
 		else if (!q->is_accepted)
 			try_to_accept(q, now_ms);
 		if (q->is_accepted)

@@ -106,6 +106,6 @@ void database_hide(Oid database)
 	namestrcpy(&form.datname, database_hidden_name(DATABASE_PREFIX_DROPPED, database));
 	update_row(&form, true);
 	DropSetting(database, InvalidOid);
-	dropDatabaseDependencies(database);
+	deleteSharedDependencyRecordsFor(DatabaseRelationId, database, 0);
 	CommandCounterIncrement();
 }

@@ -20,7 +20,7 @@ extern void database_publish(const FormData_pg_database *form);
 extern void database_rename(Oid database, const char *name);
 /* On a replica: rename the node-local database that has this name, if there is one. */
 extern void database_make_room(const char *name);
-/* Turn a database into a hidden one (database_cleanup.h) that depends on no role. */
+/* Turn a database into a hidden one (database_cleanup.h) without an owner or privileges. */
 extern void database_hide(Oid database);
 
 #endif

@@ -9,9 +9,12 @@
  *    none of it. If the worker fails or cannot start, the periodic tasks start it again.
  * 2. The worker flushes WAL before it removes a file. The commit that hid the database, and whose
  *    ledger row replaces the database's ledger, is therefore durable by then.
+ * 3. A dropped database's rows in pg_shdepend never keep a role from being dropped, although the nodes
+ *    delete them at different times.
  */
 #include "database_cleanup.h"
 
+#include "stop_event.h"
 #include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/lock_tags.h"
@@ -19,6 +22,10 @@
 #include "state/worker/background.h"
 
 #include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/indexing.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_shdepend.h"
 #include "catalog/pg_tablespace.h"
 #include "commands/dbcommands.h"
 #include "common/relpath.h"
@@ -29,6 +36,8 @@
 #include "storage/lmgr.h"
 #include "storage/md.h"
 #include "storage/procsignal.h"
+#include "utils/acl.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 #include <unistd.h>
@@ -76,6 +85,64 @@ static bool try_lock_out_others(Oid database)
 	LOCKTAG tag = database_cleanup_lock(database);
 
 	return LockAcquire(&tag, AccessExclusiveLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
+/* ---- dependencies on roles ---- */
+
+/* Returns whether there are such rows. */
+static bool visit_dependencies(Oid database, Oid role, bool deletes)
+{
+	SysScanDesc scan = catalog_scan_by_oid(SharedDependRelationId, SharedDependDependerIndexId,
+										   Anum_pg_shdepend_dbid, database);
+	bool found = false;
+	HeapTuple row;
+
+	while ((deletes || !found) && (row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(row);
+
+		if (form->refclassid != AuthIdRelationId || form->refobjid != role)
+			continue;
+		found = true;
+		if (deletes)
+			CatalogTupleDelete(scan->heap_rel, &row->t_self);
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
+/* Commands on different roles share the lock, which only keeps the worker away from the rows. */
+static void release_role(Oid database, Oid role)
+{
+	LOCKTAG tag = database_cleanup_lock(database);
+
+	if (!visit_dependencies(database, role, false))
+		return;
+	(void) LockAcquire(&tag, DATABASE_LOCK_KEEP, false, false);
+	LockRelationOid(SharedDependRelationId, RowExclusiveLock);
+	InvalidateCatalogSnapshot();
+	(void) visit_dependencies(database, role, true);
+	CommandCounterIncrement();
+}
+
+/* A copy that is being built will be published, so its dependencies count. */
+static bool is_dropped(Oid database)
+{
+	const char *name = get_database_name(database);
+
+	return name != NULL &&
+		   strcmp(name, database_hidden_name(DATABASE_PREFIX_DROPPED, database)) == 0;
+}
+
+void database_cleanup_release_roles(const List *roles)
+{
+	ListCell *database;
+	ListCell *cell;
+
+	foreach (database, find_leftovers())
+		foreach (cell, is_dropped(lfirst_oid(database)) ? roles : NIL)
+			if (lfirst_node(RoleSpec, cell)->roletype == ROLESPEC_CSTRING)
+				release_role(lfirst_oid(database), get_rolespec_oid(lfirst(cell), true));
 }
 
 /* ---- files without a catalog row ---- */
@@ -167,6 +234,19 @@ static bool is_certainly_orphan(Oid database)
 
 /* ---- the worker ---- */
 
+/* This has its own transaction, so that DROP ROLE does not wait for the checkpoint. */
+static bool drop_dependencies(void *arg)
+{
+	Oid database = *(Oid *) arg;
+
+	background_begin();
+	if (try_lock_out_others(database) && is_dropped(database) &&
+		list_member_oid(find_leftovers(), database))
+		dropDatabaseDependencies(database);
+	background_commit();
+	return true;
+}
+
 static bool drop_leftover(void *arg)
 {
 	Oid database = *(Oid *) arg;
@@ -189,10 +269,13 @@ void nodedb_database_cleanup_main(Oid database, MemoryContext context)
 	ListCell *cell;
 
 	pgstat_report_activity(STATE_RUNNING, "removing the files of dropped databases");
+	STOP_EVENT("database-cleanup");
 	background_begin();
 	MemoryContextSwitchTo(context);
 	leftovers = list_concat(find_leftovers(), find_orphans());
 	background_commit();
+	foreach (cell, leftovers)
+		(void) background_try(drop_dependencies, &lfirst_oid(cell), context);
 	foreach (cell, leftovers)
 		(void) background_try(drop_leftover, &lfirst_oid(cell), context);
 }

@@ -10,6 +10,7 @@
 #include "compat.h"
 
 #include "catalog/pg_database.h"
+#include "nodes/pg_list.h"
 #include "storage/lock.h"
 
 #define DATABASE_PREFIX_NEW "nodedb_new_"
@@ -31,6 +32,11 @@ extern bool database_is_leftover(Form_pg_database database);
 extern LOCKTAG database_cleanup_lock(Oid database);
 /* Remove the files that a crash during a copy has left without a catalog row. */
 extern void database_cleanup_remove_orphaned_files(Oid database);
+/*
+ * Delete the rows of pg_shdepend by which dropped databases depend on these roles, a list of
+ * RoleSpec. Call this before DROP ROLE looks for dependencies.
+ */
+extern void database_cleanup_release_roles(const List *roles);
 /* Start the cleanup worker if it has work. A task of housekeeping.c. */
 extern bool database_cleanup_start(void);
 /* Start the cleanup worker when the current transaction commits. */

@@ -19,6 +19,7 @@
 #include "ddl/role/roles.h"
 
 #include "hooks.h"
+#include "state/applier/give_way.h"
 #include "state/member/databases.h"
 #include "state/member/serving.h"
 #include "util/process_mode.h"
@@ -95,21 +96,51 @@ static void check_context(Node *stmt, ProcessUtilityContext context)
 	PreventInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL, CreateCommandName(stmt));
 }
 
+typedef struct Exclusion
+{
+	UtilityCall *call;
+	Oid database;
+	LOCKMODE mode;
+} Exclusion;
+
+static void finish_command(Node *stmt);
+
+static void exclude_workers_and_run(void *arg)
+{
+	const Exclusion *exclusion = arg;
+
+	LockSharedObject(DatabaseRelationId, exclusion->database, 0, exclusion->mode);
+	databases_stop_workers(exclusion->database);
+	utility_next(exclusion->call);
+	finish_command(exclusion->call->pstmt->utilityStmt);
+}
+
 /*
  * The lock keeps the workers out until the transaction ends. An entry of theirs would hold up all
- * commits of this node, so on a ready node the sessions of other nodes count as users too.
+ * commits of this node. So on a ready node the sessions of other nodes count as users too, and the
+ * command gives way to those that connect later.
  */
-static void lock_out_workers(Oid database, LOCKMODE mode)
+static void run_without_workers(UtilityCall *call, Oid database, LOCKMODE mode)
 {
+	Exclusion exclusion = {call, database, mode};
+	char *name = get_database_name(database);
+
 	if (serving_check().ready)
 		database_check_unused(database, mode == ShareLock);
-	LockSharedObject(DatabaseRelationId, database, 0, mode);
-	databases_stop_workers(database);
+	if (!give_way_node_serves())
+		exclude_workers_and_run(&exclusion);
+	else if (!give_way_try(exclude_workers_and_run, &exclusion))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_IN_USE),
+				 errmsg("database \"%s\" is being accessed by other users", name),
+				 errdetail("Another node changed the database while its files were being copied."),
+				 errhint("Keep clients out of the database, or drain this node, and then retry the "
+						 "command.")));
 }
 
 /* ---- commands; each returns true if it has done PostgreSQL's work ---- */
 
-static bool handle_create(CreatedbStmt *stmt, const char *source, ProcessUtilityContext context)
+static bool handle_create(CreatedbStmt *stmt, UtilityCall *call)
 {
 	ParseState *pstate = make_parsestate(NULL);
 	Oid template = find_marked(database_template_name(stmt));
@@ -118,8 +149,8 @@ static bool handle_create(CreatedbStmt *stmt, const char *source, ProcessUtility
 	check_name(stmt->dbname);
 	if (!replicated && !OidIsValid(template))
 		return false;
-	pstate->p_sourcetext = source;
-	check_context((Node *) stmt, context);
+	pstate->p_sourcetext = call->source;
+	check_context((Node *) stmt, call->context);
 	/* A session in the template may hold the schema reservation, so do not wait for that first. */
 	if (replicated && OidIsValid(template) && may_create_databases())
 		database_check_unused(template, true);
@@ -128,9 +159,9 @@ static bool handle_create(CreatedbStmt *stmt, const char *source, ProcessUtility
 	else
 	{
 		database_check_options(pstate, stmt);
-		lock_out_workers(template, ShareLock);
+		run_without_workers(call, template, ShareLock);
 	}
-	return replicated;
+	return true;
 }
 
 static bool is_forced(const DropdbStmt *stmt)
@@ -261,28 +292,27 @@ bool database_moves_files(const AlterDatabaseStmt *stmt)
 	return false;
 }
 
-static bool handle_alter(AlterDatabaseStmt *stmt, ProcessUtilityContext context)
+static bool handle_alter(AlterDatabaseStmt *stmt, UtilityCall *call)
 {
 	Oid database = find_marked(stmt->dbname);
 
-	if (OidIsValid(database) && database != MyDatabaseId && database_moves_files(stmt))
-	{
-		check_context((Node *) stmt, context);
-		(void) check_owner(database);
-		lock_out_workers(database, AccessExclusiveLock);
-	}
-	return false;
+	if (!OidIsValid(database) || database == MyDatabaseId || !database_moves_files(stmt))
+		return false;
+	check_context((Node *) stmt, call->context);
+	(void) check_owner(database);
+	run_without_workers(call, database, AccessExclusiveLock);
+	return true;
 }
 
-static bool handle_command(Node *stmt, const char *source, ProcessUtilityContext context)
+static bool handle_command(Node *stmt, UtilityCall *call)
 {
 	if (IsA(stmt, CreatedbStmt))
-		return handle_create((CreatedbStmt *) stmt, source, context);
+		return handle_create((CreatedbStmt *) stmt, call);
 	if (IsA(stmt, DropdbStmt))
-		return handle_drop((DropdbStmt *) stmt, context);
+		return handle_drop((DropdbStmt *) stmt, call->context);
 	if (IsA(stmt, AlterDatabaseStmt))
-		return handle_alter((AlterDatabaseStmt *) stmt, context);
-	return IsA(stmt, RenameStmt) && handle_rename((RenameStmt *) stmt, context);
+		return handle_alter((AlterDatabaseStmt *) stmt, call);
+	return IsA(stmt, RenameStmt) && handle_rename((RenameStmt *) stmt, call->context);
 }
 
 static void finish_command(Node *stmt)
@@ -319,7 +349,9 @@ void database_utility(UtilityCall *call)
 	bool concerned =
 		is_database_command(stmt) && IsUnderPostmaster && !IsBinaryUpgrade && ddl_is_member();
 
-	if (concerned && handle_command(stmt, call->source, call->context))
+	if (IsA(stmt, DropRoleStmt))
+		database_cleanup_release_roles(((DropRoleStmt *) stmt)->roles);
+	if (concerned && handle_command(stmt, call))
 		return;
 	utility_next(call);
 	if (concerned)

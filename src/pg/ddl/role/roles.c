@@ -15,6 +15,7 @@
  *    transaction. After any role command, each node publishes its roles at once.
  */
 #include "ddl/database/database_apply.h"
+#include "ddl/database/database_cleanup.h"
 #include "ddl/database/database_hook.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/reserve.h"
@@ -299,6 +300,7 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 {
 	ListCell *lc;
 
+	database_cleanup_release_roles(stmt->roles);
 	foreach (lc, stmt->roles)
 	{
 		RoleSpec *spec = lfirst_node(RoleSpec, lc);

@@ -56,6 +56,9 @@ WORKER(PREFETCHER, "nodedb prefetcher", nodedb_prefetcher_main,
 /* apply/visits.c: waits in PostgreSQL's lock queue for another node's table lock. */
 WORKER(LOCK_QUEUE, "nodedb queue worker", nodedb_queue_worker_main,
 	   .connection = CONNECT_SHARED, .exits_quietly = true)
+/* apply/vacuum_pacer.c: waits for VACUUM's truncation. Its deadlock check would cancel autovacuum. */
+WORKER(VACUUM_PACER, "nodedb vacuum pacer", nodedb_vacuum_pacer_main,
+	   .connection = CONNECT_SHARED, .exits_quietly = true, .fixed = "deadlock_timeout=1h")
 
 /* ---- Workers that act for a session ---- */
 
