@@ -179,6 +179,7 @@ typedef struct GroupPeer
 	NdNodeId	node;
 	uint64_t	stored;			/* WireGossip */
 	uint64_t	shown;
+	bool		asks_shown;		/* it waits for NodeGroup.shown_wanted, or for a lower entry */
 	uint64_t	prepared;
 	uint64_t	past_term;		/* the highest that it ever told (disk_rollback.c) */
 	uint64_t	past_stored;

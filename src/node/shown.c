@@ -22,13 +22,20 @@ static void tell_commit(NodeGroup *g)
 	node__event(g, ND_OK);
 }
 
+/* A schema change has a part in every group, and a node shows it only when it knows that all of them are committed. */
+static void tell_all_commits(Node *n)
+{
+	node_feed_spares(n);
+	node_tell_commit(n);
+}
+
 void node_ask_shown(Node *n, NdGroupId group, uint64_t index)
 {
 	NodeGroup  *g = node__group(n, group);
 
 	if (g == NULL || g->stopped != NULL || n->failed != ND_OK)
 		return;
-	tell_commit(g);
+	tell_all_commits(n);
 	node__put_question(g, index, 0);
 }
 
@@ -78,14 +85,20 @@ void node__take_shown(NodeGroup *g, GroupPeer *p, const WireGossip *gossip)
 	if (gossip->shown_wanted == 0 && gossip->prepared_wanted == 0)
 		return;
 	/* Nobody can show what he does not know to be committed. */
-	tell_commit(g);
+	if (gossip->shown_wanted > 0)
+		tell_all_commits(g->node);
+	else
+		tell_commit(g);
+	p->asks_shown |= gossip->shown_wanted > g->shown;
 	if (gossip->shown_wanted > g->shown && gossip->shown_wanted > g->shown_wanted)
 		g->shown_wanted = gossip->shown_wanted;
 	if (gossip->prepared_wanted > g->prepared && gossip->prepared_wanted > g->prepared_wanted)
 		g->prepared_wanted = gossip->prepared_wanted;
 	/* For prepared an answer in any case: it tells who waits that somebody is at work. */
-	if (gossip->prepared_wanted > 0 || gossip->shown_wanted <= g->shown)
+	if (gossip->prepared_wanted > 0)
 		node__put_gossip(g);
+	else if (gossip->shown_wanted <= g->shown)
+		node__answer_wants(g, p->node, 0);
 }
 
 bool node_shown(Node *n, NdGroupId group, uint64_t index)
@@ -101,7 +114,12 @@ bool node_shown(Node *n, NdGroupId group, uint64_t index)
 	if (g->shown < g->shown_wanted)
 		return true;
 	g->shown_wanted = 0;
-	node__put_gossip(g);
+	for (GroupPeer *p = g->peers; p < g->peers + g->n_peers; p++)
+	{
+		if (p->asks_shown)
+			node__answer_wants(g, p->node, 0);
+		p->asks_shown = false;
+	}
 	return false;
 }
 

@@ -327,6 +327,31 @@ static void test_shown_by_all(void **state)
 	kit_free(k);
 }
 
+/* A schema change has a part in each group, so the question makes leaders tell all their commits. Only the asker gets the answer. */
+static void test_shown_in_all_groups(void **state)
+{
+	Kit		   *k = kit_cluster(3, 2);
+	NdNodeId	leader = kit_leader(k, 2);
+	NdNodeId	asker = leader % 3 + 1;
+	NdNodeId	third = asker % 3 + 1;
+	uint64_t	index = kit_status(k, asker, 1)->delivered + 1;
+	uint64_t	part;
+
+	(void) state;
+	assert_int_equal(kit_propose(k, leader, 2, 1, 0, 1, 100), ND_OK);
+	kit_settle(k);
+	part = kit_status(k, leader, 2)->delivered;
+	assert_true(kit_status(k, third, 2)->delivered < part);
+	node_ask_shown(k->nodes[asker].node, 1, index);
+	kit_settle(k);
+	assert_true(kit_status(k, third, 2)->delivered >= part);
+	assert_false(node_shown(k->nodes[third].node, 1, index));
+	kit_settle(k);
+	assert_true(node_shown_by(k->nodes[asker].node, 1, third) >= index);
+	assert_true(node_shown_by(k->nodes[leader].node, 1, third) < index);
+	kit_free(k);
+}
+
 /* Who waits for a large transaction hears of each step, whoever asked when, and at last that all are there. */
 static void test_prepared_by_all(void **state)
 {
@@ -727,6 +752,7 @@ int main(void)
 		cmocka_unit_test(test_busy),
 		cmocka_unit_test(test_reads),
 		cmocka_unit_test(test_shown_by_all),
+		cmocka_unit_test(test_shown_in_all_groups),
 		cmocka_unit_test(test_prepared_by_all),
 		cmocka_unit_test(test_read_lost),
 		cmocka_unit_test(test_restart),

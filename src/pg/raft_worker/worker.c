@@ -645,13 +645,18 @@ follow_prepared(NdGroupId g)
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 }
 
-/* Schema changes that wait until all nodes show them, here and elsewhere. True: look again in a moment. */
+/*
+ * Schema changes that wait until all nodes show them, here and elsewhere. True: look again in a moment. *is_urgent: one of them is waiting for
+ * followers, which must therefore hear of commits without COMMIT_LAG_MS.
+ */
 static bool
-follow_shown(void)
+follow_shown(uint64 now, bool *is_urgent)
 {
+	static uint64 asked_at;
 	static uint64 settled[ENTRY_GROUPS_MAX + 1];	/* sessions find the tables of entries up to here */
 	bool		awaited = false;
 
+	*is_urgent = false;
 	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
 	{
 		NodedbGroup *group = &nodedb_groups[g];
@@ -669,14 +674,17 @@ follow_shown(void)
 		if (wanted != rw.shown_asked[g])
 		{
 			rw.shown_asked[g] = wanted;
+			asked_at = now;
 			node_ask_shown(rw.node, g, wanted);
 		}
 		all = node_shown_by_all(rw.node, g);
+		*is_urgent |= all < wanted && now < asked_at + TICK_MS;
 		if (all == pg_atomic_read_u64(&group->shown_by_all))
 			continue;
 		pg_atomic_write_u64(&group->shown_by_all, all);
 		ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 	}
+	*is_urgent |= awaited;
 	return awaited;
 }
 
@@ -727,6 +735,7 @@ loop(MemoryContext message_context)
 		WaitEvent	events[4];
 		uint64		now = monotonic_ms();
 		long		timeout = next_tick > now ? (long) (next_tick - now) : 0;
+		bool		is_urgent;
 		int			n;
 
 		if (rw.ring_full || awaited || more)
@@ -784,7 +793,7 @@ loop(MemoryContext message_context)
 			feed_spares = 0;
 		}
 		node_set_linger(rw.node, vfs_posix_job_us(rw.vfs) >= LINGER_FROM_US && (linger_end == 0 || now < linger_end));
-		awaited = follow_shown();
+		awaited = follow_shown(now, &is_urgent);
 		awaited |= calls_turn(now);
 		awaited |= prepare_replica_turn(now);
 		if (awaited)
@@ -795,6 +804,12 @@ loop(MemoryContext message_context)
 			more = node_work(rw.node);
 			more |= lock_host_turn(now);
 			more |= snapshot_host_turn();
+			if (is_urgent && node_commit_untold(rw.node))
+			{
+				node_tell_commit(rw.node);
+				is_urgent = false;
+				more = true;
+			}
 		}
 		more |= move_host_turn(now);
 		if (!node_lingers(rw.node))

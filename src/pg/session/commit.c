@@ -1153,6 +1153,9 @@ commit_pre_commit(void)
 	commit_remote_granted(parts, n, slot->index);
 	if (tx.ticket != 0)
 		insert_ledger_rows(parts, n);
+	/* The other nodes commit while this one does. */
+	if (tx.schema_change && tx.ticket != 0 && nodedb_schema_wait > 0)
+		(void) wait_shown(1, tx.index, 0);
 	tx.sync_commit = synchronous_commit;
 	tx.sync_saved = true;
 	synchronous_commit = tx.local_write ? SYNCHRONOUS_COMMIT_LOCAL_FLUSH : SYNCHRONOUS_COMMIT_OFF;
