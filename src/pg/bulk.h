@@ -76,6 +76,9 @@ struct NodedbBulk
 	PrepareAnswer failure;		/* before FAILED; WORKING if another attempt may succeed */
 	bool		row_differs;	/* with `failure`: a concurrent commit could explain it */
 
+	/* a hint, which the bulk applier sets and either process clears (apply/lending.c) */
+	volatile bool borrows;
+
 	/* applier, before TURN */
 	uint64		ticket;
 

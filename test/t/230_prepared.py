@@ -316,6 +316,24 @@ def open_preparations(c, count):
     c.execute(1, "DROP ROLE " + ", ".join("open_%d" % i for i in range(count)))
 
 
+@test
+def a_bulk_applier_borrows_the_table_locks_before_the_command(c):
+    make(c, "CREATE TABLE lent (id int)")
+    stop_applier(c, 2, "bulk-read")
+    with Session(c, 1) as origin:
+        try:
+            origin.start("ALTER TABLE lent ADD UNIQUE (id)")
+            pid = stopped(c, 2, "bulk-read")
+            equal(local(c, 2, "SELECT string_agg(mode, ' ' ORDER BY mode) FROM pg_locks"
+                        " WHERE granted AND relation = 'lent'::regclass AND pid = %s" % pid),
+                  "AccessExclusiveLock AccessShareLock ShareLock")
+        finally:
+            stop_applier(c, 2, "")
+            release(c, 2, "bulk-read")
+        equal(origin.end(), "ok")
+    equal(exists(c, "lent_id_key"), [True] * 3)
+
+
 @long_test
 def a_schema_change_waits_for_a_bulk_applier(c):
     """One database gets 12 of the 16, and the wait may exceed nodedb.commit_timeout."""

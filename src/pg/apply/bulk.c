@@ -51,6 +51,7 @@
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
 #include "state/replica/move_state.h"
+#include "lending.h"
 #include "placement.h"
 #include "state/commit/notifications.h"
 #include "replay.h"
@@ -334,7 +335,10 @@ finish_preparing(Parts *all)
 	Part	   *part = part_of(all, PLACEMENT_DEFAULT, true);
 
 	if (mine->request.n_pieces == 0)
+	{
+		lending_borrow(mine);
 		feed_part(part, &(BulkPiece) {.group = part->group}, true, fetch_request, part);
+	}
 	(void) apply_end(part->body);
 	part->body = begin_body(all, part->group);
 	bulk_prepare_succeed(mine, &all->definitions);

@@ -9,16 +9,26 @@
  * So the applier grants the request itself, as PostgreSQL's ProcLockWakeup() would, and both
  * processes hold the lock.
  *
+ * A process that starts to wait for a lock cannot wake the applier, which therefore looks once a
+ * millisecond. A small schema change would spend most of its time in those waits, one for each table
+ * and mode. So its bulk applier *borrows* the locks beforehand, while the applier is attentive.
+ *
  * Invariant: the applier changes no table's definition while a bulk applier shares its lock. For
  * rows it asks for another mode, which PostgreSQL checks against the bulk applier's.
  */
 #include "lending.h"
 
-#include "bulk.h"
+#include "locks/shared.h"
+#include "state/member/databases.h"
 #include "state/replica/move_state.h"
+#include "state/worker/database_workers.h"
 
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
+
+#define BORROWER_POLL_US 20
+#define BORROWER_POLLS 16 /* then the applier has other work, and the usual interval applies */
 
 static bool is_replaying(NodedbBulk *bulk)
 {
@@ -118,6 +128,64 @@ bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest)
 				any |= admit_process(&ProcGlobal->allProcs[k], tag, strongest);
 	}
 	return any;
+}
+
+/* ---- borrowing ---- */
+
+static bool is_held_for(const NodedbBulk *bulk, const SharedVisit *visit)
+{
+	return visit->state == VISIT_ACTIVE && visit->progress == VISIT_LOCKED &&
+		   OidIsValid(visit->relid) && visit->note.database == bulk->database &&
+		   visit->id.node == bulk->txn.node &&
+		   (int) locks_owner_pid(visit->id.owner) == bulk->request.origin_pid;
+}
+
+static void borrow_lock(NodedbBulk *bulk, Oid relid, LOCKMODE mode)
+{
+	if (!bulk->borrows)
+	{
+		bulk->borrows = true;
+		database_workers_wake_applier(bulk->database);
+	}
+	LockRelationOid(relid, mode);
+}
+
+/* The transaction owns these locks on all nodes, so they keep out nobody who could get in. */
+void lending_borrow(NodedbBulk *bulk)
+{
+	SharedVisit visit;
+
+	bulk->borrows = false; /* the last attempt may have failed here */
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+	{
+		LOCKMODE mode;
+
+		if (!lock_shared_visit(i, &visit) || !is_held_for(bulk, &visit))
+			continue;
+		mode = lock_shared_table_mode(visit.spec.mode);
+		if (mode > ShareLock)
+			borrow_lock(bulk, visit.relid, mode);
+		if (mode == AccessExclusiveLock)
+		{
+			borrow_lock(bulk, visit.relid, ShareLock);		 /* for building an index */
+			borrow_lock(bulk, visit.relid, AccessShareLock); /* for printing a definition */
+		}
+	}
+	bulk->borrows = false;
+}
+
+void lending_serve_borrowers(bool (*admit)(void))
+{
+	int polls = 0;
+
+	for (NodedbBulk *b = nodedb_bulks; b < nodedb_bulks + bulk_count(); b++)
+	{
+		if (!b->borrows || b->database != databases_current_id())
+			continue;
+		while (b->borrows && polls++ < BORROWER_POLLS && admit())
+			pg_usleep(BORROWER_POLL_US);
+		b->borrows = false;
+	}
 }
 
 /* The guard ends a bulk applier that the applier waits for. */

@@ -6,6 +6,8 @@
 
 #include "nodedb.h"
 
+#include "bulk.h"
+
 #include "storage/proc.h"
 
 /* For the guard: grants the lock that this applier waits for, if only other waiters are in its way. */
@@ -19,6 +21,13 @@ extern bool lending_is_wanted(void);
  * the table. Returns true if it has granted one.
  */
 extern bool lending_admit(const LOCKTAG *tag, LOCKMODE strongest);
+/*
+ * For a bulk applier that prepares a schema change: takes the table locks that the applier holds for
+ * the transaction, in the modes that a command is likely to need.
+ */
+extern void lending_borrow(NodedbBulk *bulk);
+/* For the applier: calls `admit` at short intervals while a bulk applier does that. */
+extern void lending_serve_borrowers(bool (*admit)(void));
 /* Waits until no admitted bulk applier holds a lock that conflicts with the mode. */
 extern void lending_await_return(const LOCKTAG *tag, LOCKMODE mode);
 

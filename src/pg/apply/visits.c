@@ -596,6 +596,8 @@ long visits_serve(void)
 	long sleep_ms = serve_changes();
 	long branch_ms = admit_branches();
 
+	if (any_held)
+		lending_serve_borrowers(admit_bulk_appliers);
 	/* A wait for a lock or a worker may have consumed the wake-up for a newer change. */
 	if (pg_atomic_read_u32(&lock_shared->visits_changed) != changes_seen)
 		return 0;
