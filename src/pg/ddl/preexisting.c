@@ -22,9 +22,11 @@
 #include "state/commit/voided.h"
 #include "util/latch_sleep.h"
 
+#include "access/table.h"
 #include "catalog/pg_type_d.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -97,14 +99,26 @@ static char *run_query(const char *query, const char *parameter)
 }
 
 /* Scripts before 0.6 lack the table. */
-static bool has_table(void)
+static Oid find_table(void)
 {
-	return OidIsValid(get_relname_relid("preexisting_objects", nodedb_schema_oid()));
+	return get_relname_relid("preexisting_objects", nodedb_schema_oid());
+}
+
+/* Every schema change asks, and in most clusters the table has never had a row. */
+static bool has_pages(Oid relid)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+	bool found = RelationGetNumberOfBlocks(rel) > 0;
+
+	table_close(rel, NoLock);
+	return found;
 }
 
 bool preexisting_any(void)
 {
-	return has_table() &&
+	Oid relid = find_table();
+
+	return OidIsValid(relid) && has_pages(relid) &&
 		   run_query("SELECT 1 FROM nodedb.preexisting_objects LIMIT 1", NULL) != NULL;
 }
 
@@ -171,7 +185,7 @@ static bool wait_until_caught_up(void)
 
 void preexisting_list(const char *objects)
 {
-	if (strcmp(objects, NO_OBJECTS) != 0 && has_table() && wait_until_caught_up())
+	if (strcmp(objects, NO_OBJECTS) != 0 && OidIsValid(find_table()) && wait_until_caught_up())
 		update_own_rows(objects);
 }
 
