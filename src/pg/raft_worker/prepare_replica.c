@@ -504,6 +504,8 @@ void prepare_replica_delivered(const NodeDelivery *d)
 			SetLatch(MyLatch);
 		else if (q->is_accepted && d->group == PLACEMENT_DEFAULT && !is_open(q))
 			end_question(q);
+		else if (q->is_accepted && d->group <= q->group_count && d->index == q->bases[d->group])
+			SetLatch(MyLatch);
 	}
 }
 
