@@ -251,6 +251,7 @@ static void inner_emit_log(ErrorData *error)
 	if (earlier.emit_log != NULL)
 		earlier.emit_log(error);
 	session_emit_log(error); /* explains errors that the guard or another node has caused */
+	ddl_emit_log(error);	 /* says that a deadlock may be due to the schema lock */
 }
 
 /* ---- between PostgreSQL and the tables above ---- */

@@ -632,13 +632,36 @@ def leftover_of_reindex_is_neither_attached_nor_copied(c):
 
 
 @test
-def build_of_a_renamed_table_leaves_nothing(c):
-	make(c, "CREATE TABLE ur (v int)")
-	with built(c, "CREATE INDEX CONCURRENTLY ur_new ON ur (v)") as session:
-		c.execute(2, "ALTER TABLE ur RENAME TO ur_renamed")
+def build_follows_a_renamed_table_or_schema(c):
+	make(c, "CREATE SCHEMA ur; CREATE TABLE ur.t (v int)")
+	with built(c, "CREATE INDEX CONCURRENTLY ON ur.t (v)") as session:
+		for rename in "ALTER TABLE ur.t RENAME TO old; CREATE TABLE ur.t (v int)", "ALTER SCHEMA ur RENAME TO us":
+			c.execute(2, rename)
+			release(c, 1, "index-built")
+			poll("the next build", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'"
+												   " AND to_regclass(schema || '.' || table_name) = coalesce(to_regclass('ur.old'), to_regclass('us.old'))") == "3", SECONDS)
+			stopped(c, 1, "index-built")
 		release(c, 1, "index-built")
-		equal(session.end(), "55000")
-	nowhere(c, "ur_new")
+		equal(session.end(), "ok")
+	valid_everywhere(c, "us.t_v_idx")
+	for i in c:
+		equal((indexes(c, i, "us.old"), c.value(i, "SELECT count(*) FROM pg_indexes WHERE schemaname = 'us'")), ("us.t_v_idx", "1"))
+
+
+@test
+def comment_waits_for_the_builders_without_the_schema_lock(c):
+	"""The builder of node 3 waits for a transaction that goes on to change the schema."""
+	make(c, "CREATE TABLE uc (v int)")
+	with Session(c, 3) as old, Session(c, 1) as build, Session(c, 2) as comment:
+		old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+		build.start("CREATE INDEX CONCURRENTLY uc_v ON uc (v)")
+		waits = "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1 OR pid = $1"
+		poll("the builder's wait", lambda: local(c, 3, waits, old.pid), SECONDS)
+		poll("the other builders", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'") == "2", SECONDS)
+		comment.start("COMMENT ON TABLE uc IS 'waits'")
+		poll("the comment's wait", lambda: local(c, 2, waits, comment.pid), SECONDS)
+		old.execute("CREATE TABLE uc_other (); COMMIT")
+		equal((build.end(), comment.end()), ("ok", "ok"))
 
 
 @long_test

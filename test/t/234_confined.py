@@ -141,6 +141,93 @@ def values_of_a_builds_event_trigger_are_checked_at_its_commit(c):
     c.execute(1, "DROP FUNCTION note CASCADE; DROP TABLE audit, noted, renamed")
 
 
+@test
+def builds_that_generate_the_same_name_take_turns(c):
+    make(c, "CREATE TABLE g AS SELECT 1 h_i; CREATE TABLE g_h AS SELECT 1 i")
+    with Session(c, 1) as first, Session(c, 2) as second:
+        with closed_gate(c, 1):
+            first.start("CREATE INDEX ON g (h_i) WHERE gate(h_i) > 0")
+            await_gate(c, 1)
+            wait_until_blocked(c, second.start("CREATE INDEX ON g_h (i)"), first)
+        equal((first.end(), second.end()), ("ok", "ok"))
+    equal(c.value(3, "SELECT tablename FROM pg_indexes WHERE indexname = 'g_h_i_idx1'"), "g_h")
+
+
+@test
+def a_migration_commits_beside_writers_that_conflict_on_its_table(c):
+    """Rows under an exclusion constraint are certified by the key of their table."""
+    make(c, "CREATE TABLE slots (n int, EXCLUDE (n WITH =))")
+    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as migration, \
+            Session(c, 2) as writer:
+        migration.start("COMMENT ON TABLE other IS 'migrated'; INSERT INTO slots VALUES (1)")
+        stopped(c, 1, "before-propose")
+        writer.start("INSERT INTO slots VALUES (2)")
+        waits = "SELECT 1 FROM nodedb.locks WHERE pid = $1"
+        poll("the writer", lambda: not writer.busy() or local(c, 2, waits, writer.pid))
+        release(c, 1, "before-propose")
+        equal((migration.end(), writer.end()), ("ok", "ok"))
+
+
+@test
+def a_short_build_waits_for_the_migration_of_a_reader(c):
+    with Session(c, 1) as build, Session(c, 2) as reader, Session(c, 3) as third:
+        build.execute("BEGIN; CREATE INDEX ON t1 (id)")
+        reader.execute("SET lock_timeout = '20s'; BEGIN; TABLE t1; CREATE INDEX ON t4 (id)")
+        wait_until_blocked(c, build.start("ALTER TABLE t1 ADD m int; ROLLBACK"), reader)
+        reader.execute("ALTER TABLE t4 ADD m int; ROLLBACK")
+        equal(build.end(), "ok")
+        # Any other migration waits at its start, so it cannot deadlock with the build.
+        build.execute("BEGIN; CREATE INDEX ON t1 (id)")
+        third.start("BEGIN; CREATE TABLE third (); INSERT INTO t1 VALUES (3, 3); ROLLBACK")
+        wait_until_blocked(c, third, build)
+        build.execute("ALTER TABLE t1 ADD m int; ROLLBACK")
+        equal(third.end(), "ok")
+
+
+@test
+def renaming_an_index_does_not_wait_for_a_concurrent_refresh(c):
+    make(c, "CREATE MATERIALIZED VIEW m AS SELECT n FROM t4; CREATE UNIQUE INDEX m1 ON m (n)")
+    with Session(c, 1) as refresh, Session(c, 2, "SET lock_timeout = '20s'") as rename:
+        refresh.execute("BEGIN; INSERT INTO t4 VALUES (3, 3);"
+                        " REFRESH MATERIALIZED VIEW CONCURRENTLY m")
+        rename.execute("ALTER INDEX m1 RENAME TO m2")
+        rename.execute("BEGIN; ALTER INDEX m2 RENAME TO m3")
+        refresh.execute("COMMIT")
+        rename.execute("COMMIT")
+    equal(c.value(3, "SELECT count(*) FROM m"), "3")
+    c.execute(1, "DROP MATERIALIZED VIEW m")
+
+
+def migration_steps(n):
+    return ["BEGIN; CREATE INDEX ON big%d (n)" % n,
+            "ALTER TABLE big%d ADD m int" % n,
+            "CREATE OR REPLACE FUNCTION f%d() RETURNS int RETURN 2;"
+            " ALTER TYPE e%d ADD VALUE 'b'; DROP FUNCTION f%d; ROLLBACK" % (n, n, n)]
+
+
+@long_test
+def unrelated_migrations_continue_after_their_builds(c):
+    for n in 1, 2:
+        make(c, "CREATE TABLE big%d AS SELECT n, repeat('x', 500) FROM generate_series(1, 9000) n;"
+             " CREATE FUNCTION f%d() RETURNS int RETURN 1; CREATE TYPE e%d AS ENUM ('a')"
+             % (n, n, n))
+    for node in 1, 2:
+        with Session(c, 1) as first, Session(c, node) as second:
+            mine, theirs = migration_steps(1), migration_steps(2)
+            first.execute(mine[0])
+            second.execute(theirs[0])
+            first.execute(mine[1])
+            wait_until_blocked(c, second.start("; ".join(theirs[1:])), first)
+            first.execute(mine[2])
+            equal(second.end(), "ok")
+            # This command waits for every build, and must not be in the way of the next step.
+            first.execute(mine[0])
+            second.execute("BEGIN; CREATE INDEX ON big2 (n)")
+            wait_until_blocked(c, second.start("CREATE EXTENSION citext; ROLLBACK"), first)
+            first.execute("; ".join(mine[1:]))
+            equal(second.end(), "ok")
+
+
 @long_test
 def names_that_are_swapped_back_after_a_build_keep_their_meaning(c):
     swap = "ALTER TABLE a RENAME TO x; ALTER TABLE b RENAME TO a; ALTER TABLE x RENAME TO b"
@@ -199,12 +286,14 @@ def a_transaction_continues_after_its_build(c):
         c.execute(2, UNRELATED)
         build.execute("ALTER TABLE other ADD after_build int; COMMIT")
         # Each then needs what the other has, which must end as a deadlock and not as a hang.
-        build.execute("BEGIN; CREATE INDEX ON large (n)")
+        build.execute("BEGIN; CREATE INDEX ON large (abs(n))")
         change.execute("BEGIN; CREATE TABLE first ()")
         change.start(GATE % c.dir + "; COMMIT")
         wait_until_blocked(c, change, build)
         build.start("CREATE TABLE second (); COMMIT")
         equal(sorted((build.end(), change.end())), ["40P01", "ok"])
+        victim = build if build.outcome == "40P01" else change
+        equal("Schema changes of one database" in str(victim.error), True, str(victim.error))
     same_schema(c)
 
 

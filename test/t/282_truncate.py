@@ -170,10 +170,10 @@ def only_users_of_the_relations_wait(c):
 def a_schema_change_gives_up_its_reservation_for_a_truncate(c):
     """The TRUNCATE gets its locks after the COMMENT has found the table free."""
     names = ["raced%d" % i for i in range(9)]
-    make(c, ";".join("CREATE TABLE %s (id int)" % name for name in names))
+    make(c, ";".join("CREATE TABLE %s (id int PRIMARY KEY)" % name for name in names))
     for tables in names[0], ", ".join(names):
         with Session(c, 1) as holder, Session(c, 2, "SET nodedb.stop_at = 'reserved'") as other:
-            other.start("COMMENT ON TABLE raced0 IS 'late'")
+            other.start("COMMENT ON INDEX raced0_pkey IS 'late'")
             stopped(c, 2, "reserved", other.pid)
             holder.execute("BEGIN; TRUNCATE %s; INSERT INTO raced0 VALUES (1)" % tables)
             holder.start("COMMIT")
@@ -228,7 +228,7 @@ def migrate_beside_readers(c, table, locks, readers):
             holder.execute("BEGIN; %s %s" % (locks[number % len(locks)], table))
             waiter.start(reader.format(table))
             wait_until_queued(c, waiter, table)
-            holder.start("CREATE INDEX ON %s (id); COMMIT" % table)
+            holder.start("ALTER TABLE %s ADD n%d int; COMMIT" % (table, number))
             equal((holder.end(), waiter.end()), ("ok", "ok"), reader)
 
 
@@ -263,7 +263,7 @@ def a_table_is_locked_while_a_command_waits_for_the_schema_lock(c):
             holder.execute("BEGIN; TRUNCATE taken")
             first.execute("COMMIT")
             wait_until_queued(c, waiter, "taken")
-            holder.start("CREATE INDEX ON taken (id); COMMIT")
+            holder.start("ALTER TABLE taken ALTER id SET DEFAULT 1; COMMIT")
             equal((holder.end(), waiter.end()), ("ok", "ok"), command)
 
 
@@ -293,6 +293,118 @@ def a_refresh_commits_while_indexes_are_being_renamed(c):
         holder.start("COMMIT")
         equal((holder.end(), waiter.end()), ("ok", "ok"))
     same_rows(c, "TABLE copied", [("1",)])
+
+
+def grant_beside(c, change, relation, grant):
+    """Each waits for the other, in both orders. One server fails the second with XX000."""
+    with Session(c, 1) as changer, Session(c, 2) as granter:
+        changer.execute("BEGIN; " + change)
+        granter.start(grant)
+        wait_until_queued(c, granter, relation)
+        changer.start("DROP TABLE IF EXISTS acl.passing; CREATE TABLE acl.passing (); COMMIT")
+        equal((changer.end(), granter.end()), ("ok", "ok"), grant)
+
+        granter.execute("GRANT SELECT ON acl.t, acl.m TO grantee")
+        granter.execute("BEGIN; " + grant)
+        changer.start(change)
+        wait_until_blocked(c, changer, granter)
+        granter.start("COMMIT")
+        equal((granter.end(), changer.end()), ("ok", "ok"), grant)
+
+
+def make_acl_schema(c):
+    make(c, "DROP SCHEMA IF EXISTS acl CASCADE; DROP ROLE IF EXISTS grantee; CREATE ROLE grantee;"
+            "CREATE SCHEMA acl; CREATE TABLE acl.t (id serial);"
+            "CREATE MATERIALIZED VIEW acl.m AS SELECT 1 AS id; CREATE UNIQUE INDEX ON acl.m (id)")
+
+
+@test
+def a_grant_and_a_truncate_wait_for_each_other(c):
+    make_acl_schema(c)
+    grant_beside(c, "TRUNCATE acl.t", "acl.t", "GRANT ALL ON ALL TABLES IN SCHEMA acl TO grantee")
+
+
+@long_test
+def so_do_all_changes_of_privileges(c):
+    make_acl_schema(c)
+    for case in (
+            ("TRUNCATE acl.t", "acl.t", "GRANT INSERT ON acl.t TO grantee"),
+            ("TRUNCATE acl.t", "acl.t", "DROP OWNED BY grantee"),
+            ("REFRESH MATERIALIZED VIEW acl.m", "acl.m", "REVOKE ALL ON acl.m FROM grantee"),
+            ("REFRESH MATERIALIZED VIEW CONCURRENTLY acl.m", "acl.m",
+             "GRANT SELECT ON ALL TABLES IN SCHEMA acl TO grantee"),
+            ("TRUNCATE acl.t RESTART IDENTITY", "acl.t_id_seq",
+             "GRANT USAGE ON ALL SEQUENCES IN SCHEMA acl TO grantee")):
+        grant_beside(c, *case)
+    with Session(c, 1) as holder, Session(c, 2, "SET lock_timeout = '5s'") as other:
+        holder.execute("BEGIN; TRUNCATE acl.t")
+        other.execute("GRANT UPDATE (id) ON acl.t TO grantee; ANALYZE acl.m;"
+                      "ALTER DEFAULT PRIVILEGES IN SCHEMA acl GRANT ALL ON TABLES TO grantee")
+        holder.execute("COMMIT")
+        for command in ("ALTER TABLE acl.t OWNER TO grantee",
+                        "REASSIGN OWNED BY grantee TO SESSION_USER"):
+            holder.execute("BEGIN; TRUNCATE acl.t RESTART IDENTITY")
+            other.start(command)
+            wait_until_blocked(c, other, holder)
+            holder.start("COMMIT")
+            equal((holder.end(), other.end()), ("ok", "ok"), command)
+
+
+@long_test
+def a_grant_with_too_many_locks_is_certified_against_a_truncate(c):
+    """The GRANT's node has not applied the TRUNCATE when the GRANT is proposed."""
+    make_acl_schema(c)
+    count = int(c.value(2, "SELECT current_setting('max_locks_per_transaction')::int"
+                           " * (current_setting('max_connections')::int"
+                           " + current_setting('max_worker_processes')::int + 50) / 4"))
+    with Session(c, 2) as granter:
+        granter.execute("BEGIN; GRANT SELECT ON %s TO grantee" % ", ".join(["acl.t"] * count))
+        equal(local(c, 2, "SELECT count(*) FROM pg_locks WHERE relation = 'acl.t'::regclass"), "0")
+        stop_applier(c, 2, "apply-read")
+        try:
+            c.execute(1, "TRUNCATE acl.t")
+            granter.start("COMMIT")
+            poll("the verdict", lambda: local(
+                c, 2, "SELECT count(*) FROM nodedb.reservations") == "0", SECONDS)
+        finally:
+            stop_applier(c, 2, "")
+            release(c, 2, "apply-read")
+        equal(granter.end(), "40001")
+
+
+def cross_with_migration(c, node, table, command, first=""):
+    """The migration holds the schema lock and waits for the table. Returns both sessions."""
+    with Session(c, 1) as loader, Session(c, node) as migration:
+        loader.execute("BEGIN; TRUNCATE " + table)
+        migration.start("BEGIN; %s CREATE TABLE %s_new (); CREATE VIEW %s_v AS TABLE %s;"
+                        "SELECT count(*) FROM %s; COMMIT" % (first, table, table, table, table))
+        wait_until_queued(c, migration, table)
+        loader.start(command + "; COMMIT")
+        loader.end()
+        migration.end()
+        return loader, migration
+
+
+@test
+def a_truncated_table_gets_an_index_while_a_migration_waits_for_it(c):
+    make(c, "CREATE TABLE reloaded (id int)")
+    sessions = cross_with_migration(c, 2, "reloaded", "CREATE INDEX ON reloaded (id)")
+    equal([session.outcome for session in sessions], ["ok", "ok"])
+
+
+@long_test
+def other_schema_changes_deadlock_with_that_migration_unless_it_locks_first(c):
+    for node in 1, 2:
+        table = "crossed%d" % node
+        make(c, "CREATE TABLE {0} (id int); CREATE TABLE {0}_too (id int)".format(table))
+        sessions = cross_with_migration(c, node, table, "ALTER TABLE %s ADD n int" % table)
+        victim, winner = sorted(sessions, key=lambda session: session.outcome)
+        equal((victim.outcome, winner.outcome), ("40P01", "ok"))
+        equal("Schema changes of one database" in str(victim.error), True, str(victim.error))
+        table += "_too"
+        sessions = cross_with_migration(c, node, table, "ALTER TABLE %s ADD n int" % table,
+                                        "LOCK TABLE %s IN ACCESS SHARE MODE;" % table)
+        equal([session.outcome for session in sessions], ["ok", "ok"])
 
 
 @test

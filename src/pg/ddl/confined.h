@@ -11,6 +11,8 @@
 
 #include "ddl_internal.h"
 
+/* Call this first, because internal subtransactions look like a transaction block. */
+extern void confined_begin(const DdlCommand *c);
 /* Set c->confined for a classified command. */
 extern void confined_decide(DdlCommand *c);
 /*

@@ -23,6 +23,8 @@
  * REINDEX CONCURRENTLY of an outdated index (index_maintenance.c) takes the same steps. Its builders run that command, its step 3 is a REINDEX that they have made
  * unnecessary, and an unwanted row drops only what the command has left behind.
  *
+ * The rows identify the table by its name. If the table or its schema is renamed before 3, the session therefore discards the build and begins a new one.
+ *
  * Where something fails, or the session goes away before 3, the rows become 'unwanted': each node's builder drops the index and removes its row.
  *
  * Nodes that are not connected are not waited for, nor those that are but have applied nothing for nodedb.commit_timeout though there was something (quarantined, or stuck
@@ -130,6 +132,7 @@ typedef struct Build
 	char *settings;	   /* an array literal of names and values; NULL: the node's own apply */
 	char *session;	   /* its description; set if `settings` is */
 	/* of the session */
+	Oid relid; /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
 	char *definition;			 /* of a part, once it is adopted */
@@ -185,28 +188,12 @@ bool ddl_is_concurrent_build(Node *stmt)
 		   (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
 }
 
-/* As PostgreSQL would name it: the table, its columns, included ones too, "idx". A repeated column name gets a number. `stmt` is analyzed. */
+/* `stmt` is analyzed. */
 static char *choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
 {
-	StringInfoData columns;
-	List *used = NIL;
-	ListCell *lc;
+	List *columns = list_concat_copy(stmt->indexParams, stmt->indexIncludingParams);
 
-	initStringInfo(&columns);
-	foreach (lc, list_concat_copy(stmt->indexParams, stmt->indexIncludingParams))
-	{
-		IndexElem *element = lfirst_node(IndexElem, lc);
-		char *base = element->indexcolname ? element->indexcolname
-					 : element->name	   ? element->name
-										   : "expr";
-		String *name = makeString(base);
-
-		for (int n = 1; list_member(used, name); n++)
-			name = makeString(psprintf("%s%d", base, n));
-		used = lappend(used, name);
-		appendStringInfo(&columns, "%s%s", columns.len > 0 ? "_" : "", strVal(name));
-	}
-	return ChooseRelationName(table, columns.data, label, schema, false);
+	return ChooseRelationName(table, ddl_index_name_columns(columns), label, schema, false);
 }
 
 /* The builders ignore the tablespace, so they do not report PostgreSQL's errors about it. */
@@ -725,6 +712,19 @@ static void lock_politely(Oid table)
 		(void) table_locks_acquire(lfirst_oid(lc), ShareLock, TABLE_LOCK_POLITE);
 }
 
+static bool is_renamed(const Build *b)
+{
+	return OidIsValid(b->relid) && get_rel_name(b->relid) != NULL && table_here(b) != b->relid;
+}
+
+/* run_build() catches this error. */
+static void refuse_if_renamed(const Build *b)
+{
+	if (is_renamed(b))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("table \"%s\" was changed concurrently", b->table)));
+}
+
 /* Now it is a part of the schema. */
 static void adopt(Build *b)
 {
@@ -733,6 +733,7 @@ static void adopt(Build *b)
 	ListCell *lc;
 
 	begin();
+	refuse_if_renamed(b);
 	table = table_here(b);
 	if (OidIsValid(table) && (b->sharded || is_remote(table)))
 		lock_politely(table);
@@ -749,7 +750,42 @@ static void adopt(Build *b)
 						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
 						 method_and_columns(((Build *) linitial(b->parts))->replayed)));
 	AtEOXact_GUC(true, level);
+	refuse_if_renamed(b); /* the command may have waited for the rename */
 	commit();
+}
+
+static void forget_adoption(void)
+{
+	ddl_becoming_unique = (DdlBecomingUnique){0};
+	ddl_adopting = InvalidOid;
+	ddl_adopting_remote = false;
+}
+
+/*
+ * The builders hold no lock any more, so other commands can conflict with this step where they would
+ * wait on one server. Returns false if that has happened, and `may_retry`.
+ */
+static bool try_to_adopt(Build *b, bool may_retry)
+{
+	volatile bool is_adopted = true;
+
+	PG_TRY();
+	{
+		adopt(b);
+	}
+	PG_CATCH();
+	{
+		if (!may_retry || (geterrcode() != ERRCODE_T_R_SERIALIZATION_FAILURE &&
+						   geterrcode() != ERRCODE_T_R_DEADLOCK_DETECTED))
+			PG_RE_THROW();
+		FlushErrorState();
+		AbortCurrentTransaction();
+		forget_adoption();
+		is_adopted = false;
+	}
+	PG_END_TRY();
+	MemoryContextSwitchTo(b->context);
+	return is_adopted;
 }
 
 static void conclude_rebuild(Build *b)
@@ -805,10 +841,30 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 						errhint("Run the command again.")));
 }
 
-/* Step 3 commits in here, so that an error from another node makes the rows unwanted too. */
-static void run_build(Build *b)
+/* Whether a rename explains the error. */
+static bool has_met_rename(Build *b, const ErrorData *error)
+{
+	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+	bool found;
+
+	if (error->sqlerrcode != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &&
+		category != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION &&
+		category != ERRCODE_INVALID_SCHEMA_NAME)
+		return false;
+	begin();
+	found = is_renamed(b);
+	commit();
+	return found;
+}
+
+/*
+ * Step 3 commits in here, so that an error from another node makes the rows unwanted too. Returns
+ * false if the table was renamed, once the nodes have dropped what they had built.
+ */
+static bool run_build(Build *b)
 {
 	MemoryContext context = b->context;
+	volatile bool must_restart = false;
 
 	session_internal(announce_parts, b);
 	commit();
@@ -824,15 +880,14 @@ static void run_build(Build *b)
 		if (b->conclude != NULL)
 			conclude_rebuild(b);
 		else
-			adopt(b);
+			for (int tries = 1; !try_to_adopt(b, tries < TRIES); tries++)
+				CHECK_FOR_INTERRUPTS();
 	}
 	PG_CATCH();
 	{
 		ErrorData *error;
 
-		ddl_becoming_unique = (DdlBecomingUnique){0};
-		ddl_adopting = InvalidOid;
-		ddl_adopting_remote = false;
+		forget_adoption();
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
 		FlushErrorState();
@@ -843,6 +898,7 @@ static void run_build(Build *b)
 		{
 			in_own_transaction(make_unwanted, b);
 			b->is_cleaning_up = false;
+			must_restart = has_met_rename(b, error);
 			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
 				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
 				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
@@ -863,53 +919,86 @@ static void run_build(Build *b)
 			ThrowErrorData(second);
 		}
 		PG_END_TRY();
-		StartTransactionCommand(); /* the code that catches the error expects one */
-		MemoryContextSwitchTo(context);
-		ReThrowError(error);
+		if (!must_restart)
+		{
+			StartTransactionCommand(); /* the code that catches the error expects one */
+			MemoryContextSwitchTo(context);
+			ReThrowError(error);
+		}
 	}
 	PG_END_TRY();
+	while (must_restart && b->open > 0)
+	{
+		wait_headway(&b->headway, nodedb_commit_timeout);
+		wait_until_dropped(b);
+	}
 	StartTransactionCommand(); /* as PostgreSQL's own command leaves it, without a snapshot */
+	return !must_restart;
 }
 
-void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
+/* Returns false if the build must begin again. The statement keeps the name that is chosen here. */
+static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text,
+									  bool calls_user_code)
 {
-	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
 	Oid schema = get_rel_namespace(relid);
-	MemoryContext context =
-		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
-	MemoryContext old = MemoryContextSwitchTo(context);
-	Build b = {.context = context};
-	IndexStmt *analyzed;
+	Build b = {.context = CurrentMemoryContext, .relid = relid};
 
-	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
-	session_before_utility();
-	refuse(stmt, relid);
-	LockRelationOid(relid, AccessShareLock);
-	analyzed = transformIndexStmt(relid, copyObject(stmt),
-								  text); /* PostgreSQL's own errors, before any node has begun */
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
-	b.name = stmt->idxname ? pstrdup(stmt->idxname) : choose_name(analyzed, b.table, schema, "idx");
+	if (b.table == NULL)
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
+						errmsg("relation \"%s\" does not exist", analyzed->relation->relname)));
+	if (analyzed->idxname == NULL)
+		analyzed->idxname = choose_name(analyzed, b.table, schema, "idx");
+	b.name = analyzed->idxname;
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
 	if (compressed_default_method() == WIRE_METHOD_LZ4)
 		b.text = psprintf("%s" LZ4_COMMENT, b.text);
-	b.unique = stmt->unique;
+	b.unique = analyzed->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
 	if (OidIsValid(get_relname_relid(b.name, schema)))
 	{
 		session_internal(refuse_if_being_removed, &b);
-		ereport(
-			stmt->if_not_exists ? NOTICE : ERROR,
-			(errcode(ERRCODE_DUPLICATE_TABLE), errmsg("relation \"%s\" already exists%s", b.name,
-													  stmt->if_not_exists ? ", skipping" : "")));
-		MemoryContextSwitchTo(old);
-		return;
+		ereport(analyzed->if_not_exists ? NOTICE : ERROR,
+				(errcode(ERRCODE_DUPLICATE_TABLE),
+				 errmsg("relation \"%s\" already exists%s", b.name,
+						analyzed->if_not_exists ? ", skipping" : "")));
+		return true;
 	}
-	describe_settings(&b, expressions_of(analyzed) != NIL,
-					  session_settings_creates_user_index(stmt));
+	describe_settings(&b, expressions_of(analyzed) != NIL, calls_user_code);
 	list_parts(&b, relid, analyzed);
-	run_build(&b);
+	return run_build(&b);
+}
+
+void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
+{
+	MemoryContext context =
+		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
+	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
+	IndexStmt *analyzed;
+	bool calls_user_code;
+
+	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
+	session_before_utility();
+	refuse(stmt, relid);
+	LockRelationOid(relid, AccessShareLock);
+	MemoryContextSwitchTo(context);
+	/* This raises PostgreSQL's own errors before any node has begun. */
+	analyzed = transformIndexStmt(relid, copyObject(stmt), text);
+	calls_user_code = session_settings_creates_user_index(stmt);
+	for (bool is_done = build_under_current_names(relid, analyzed, text, calls_user_code);
+		 !is_done;)
+	{
+		PushActiveSnapshot(GetTransactionSnapshot());
+		session_before_utility();
+		LockRelationOid(relid, AccessShareLock);
+		MemoryContextSwitchTo(context);
+		is_done = build_under_current_names(relid, analyzed, text, calls_user_code);
+		if (ActiveSnapshotSet())
+			PopActiveSnapshot();
+	}
+	MemoryContextSwitchTo(CurTransactionContext);
 }
 
 void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
@@ -933,7 +1022,7 @@ void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
 	b.parts = list_make1(&b);
 	describe_settings(&b, true, index_values_call_user_code(rel));
 	index_close(rel, NoLock);
-	run_build(&b);
+	(void) run_build(&b);
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(context);
 }

@@ -19,6 +19,7 @@
 
 #include "catalog/namespace.h"
 #include "commands/defrem.h"
+#include "parser/parse_target.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -156,6 +157,40 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 		appendStringInfo(&out, " WHERE %s",
 						 deparse_expression(analyzed->whereClause, context, false, false));
 	AtEOXact_GUC(true, level);
+	return out.data;
+}
+
+static char *name_column(Node *column)
+{
+	IndexElem *element = (IndexElem *) column;
+	char *name;
+
+	if (IsA(column, String))
+		return strVal(column);
+	if (element->indexcolname != NULL)
+		return element->indexcolname;
+	name = element->name != NULL ? element->name : FigureIndexColname(element->expr);
+	return name != NULL ? name : "expr";
+}
+
+/* A repeated name gets a number. */
+char *ddl_index_name_columns(const List *columns)
+{
+	StringInfoData out;
+	List *used = NIL;
+	ListCell *cell;
+
+	initStringInfo(&out);
+	foreach (cell, columns)
+	{
+		char *base = name_column(lfirst(cell));
+		String *name = makeString(base);
+
+		for (int n = 1; list_member(used, name); n++)
+			name = makeString(psprintf("%s%d", base, n));
+		used = lappend(used, name);
+		appendStringInfo(&out, "%s%s", out.len > 0 ? "_" : "", strVal(name));
+	}
 	return out.data;
 }
 

@@ -20,6 +20,12 @@ extern bool ddl_index_has_definition(Oid index, const char *definition);
  */
 extern char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text);
 
+/*
+ * The part that these columns have in the name that PostgreSQL generates for an index. Each is a
+ * String or an IndexElem, which is raw or analyzed.
+ */
+extern char *ddl_index_name_columns(const List *columns);
+
 /* Change the settings that parsing this command depends on, until the GUC nest level ends. */
 extern void ddl_index_prepare_parsing(const char *command);
 

@@ -1,7 +1,7 @@
 /*
  * queue.c: schema changes of one node stand in line, behind the writers that were there before them.
  *
- * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (weak modes, or older members) its reservation would refuse the writers
+ * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (a command on an index or a constraint, or older members) its reservation would refuse the writers
  * that are under way, so it waits for those of this node. One schema change waits for another that is open in its database.
  *
  * Invariants:
@@ -12,8 +12,10 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "reserve.h"
+#include "table_locks.h"
 
 #include "locks/tables.h"
+#include "session/commit.h"
 #include "shmem.h"
 #include "state/member/cluster_version.h"
 
@@ -109,17 +111,19 @@ ddl_wait_for_holders(Oid relid, LOCKMODE mode)
 }
 
 static void
-wait_for_earlier(Node *stmt, List *relids)
+wait_for_earlier(const DdlCommand *c, List *relids)
 {
 	ListCell   *lc;
 
 	foreach(lc, relids)
 		if (table_locks_local_mode(lfirst_oid(lc)) < ShareLock)
 		{
+			LOCKMODE	limit = ddl_relation_lock_mode(c, lfirst_oid(lc));
+
 			/* The applier's lock counts if it stands for another node's TRUNCATE, REFRESH or LOCK TABLE. */
-			LockRelationOid(lfirst_oid(lc), RowShareLock);
-			UnlockRelationOid(lfirst_oid(lc), RowShareLock);
-			ddl_wait_for_holders(lfirst_oid(lc), waits_for(stmt));
+			LockRelationOid(lfirst_oid(lc), Min(limit, RowShareLock));
+			UnlockRelationOid(lfirst_oid(lc), Min(limit, RowShareLock));
+			ddl_wait_for_holders(lfirst_oid(lc), Min(limit, waits_for(c->stmt)));
 		}
 }
 
@@ -131,9 +135,12 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	ResourceOwner owner = CurrentResourceOwner;
 	LockAcquireResult result;
 
-	wait_for_earlier(c->stmt, relids);
+	wait_for_earlier(c, relids);
 	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LINE_FIELD4);
 	if (c->confined || !ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
+		return true;
+	/* The first in line may be waiting for this transaction's keys. The log lets their owner pass it. */
+	if (cluster_runs_0_7() && commit_reserving() != 0)
 		return true;
 	CurrentResourceOwner = CurTransactionResourceOwner;
 	PG_TRY();
@@ -149,7 +156,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	PG_END_TRY();
 	/* Standing in line takes as long as others' transactions do: new writers may have come. */
 	if (result == LOCKACQUIRE_NOT_AVAIL && waits)
-		wait_for_earlier(c->stmt, relids);
+		wait_for_earlier(c, relids);
 	return result != LOCKACQUIRE_NOT_AVAIL || waits;
 }
 

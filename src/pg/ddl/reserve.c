@@ -24,6 +24,7 @@
 #include "schema_keys.h"
 #include "table_locks.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "session/commit.h"
 #include "session/read.h"
@@ -34,6 +35,7 @@
 #include "util/latch_sleep.h"
 #include "util/subtransaction.h"
 #include "capture/writeset.h"
+#include "capture/writeset_internal.h"
 
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -41,6 +43,7 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/rel.h"
 #include "utils/timestamp.h"
 
 #define BACKOFF_FIRST_MS 5
@@ -311,6 +314,54 @@ bool ddl_try_reserve_keys(const List *keys)
 	return reserve_schema_keys(keys, false);
 }
 
+/* Nobody else can write a new table, and nodedb's own tables have only row conflicts. */
+static bool may_meet_conflict(const WriteKey *key)
+{
+	Relation rel;
+	bool is_new;
+
+	if (key->row || key->value || key->group == 0 || key->mode <= KEY_REL_ACCESS_SHARE ||
+		!writeset_key_counts(key) || is_reserved(key->group, key->hash, key->mode) ||
+		(rel = RelationIdGetRelation(key->relid)) == NULL)
+		return false;
+	is_new = rel->rd_createSubid != InvalidSubTransactionId;
+	RelationClose(rel);
+	return !is_new && get_rel_namespace(key->relid) != nodedb_schema_oid();
+}
+
+static int compare_groups(const void *a, const void *b)
+{
+	return (int) ((const GroupKey *) a)->group - (int) ((const GroupKey *) b)->group;
+}
+
+void ddl_reserve_for_commit(const List *schema_keys)
+{
+	uint32 n_taken;
+	const WriteKey *taken = writeset_taken(&n_taken);
+	List *tables = NIL;
+	GroupKey *keys;
+	ListCell *cell;
+	uint32 n = 0;
+
+	if (reserved_by != commit_reserving() || !writeset_has_utility())
+		return;
+	schema_keys = not_reserved(schema_keys);
+	for (uint32 i = 0; i < n_taken; i++)
+		if (may_meet_conflict(&taken[i]))
+			tables = lappend(tables, unconstify(WriteKey *, &taken[i]));
+	keys = palloc((list_length(schema_keys) + list_length(tables)) * sizeof(GroupKey));
+	foreach (cell, schema_keys)
+		keys[n++] = (GroupKey){PLACEMENT_DEFAULT, *(EntryKey *) lfirst(cell)};
+	foreach (cell, tables)
+	{
+		const WriteKey *key = lfirst(cell);
+
+		keys[n++] = (GroupKey){key->group, {.hash = key->hash, .mode = key->mode}};
+	}
+	qsort(keys, n, sizeof(GroupKey), compare_groups);
+	(void) reserve_keys(keys, n, RESERVE_WAIT);
+}
+
 void ddl_reserve_cluster(void)
 {
 	ddl_reserve_keys(schema_keys_of_cluster());
@@ -399,8 +450,7 @@ static bool lock_and_try_to_reserve(void *arg)
 	return ddl_try_queue(c, relids) && reserve_keys(keys, n, RESERVE_NO_WAIT);
 }
 
-/* Returns the relations whose keys were missing. */
-static List *queue_and_reserve(DdlCommand *c)
+static void queue_and_reserve(DdlCommand *c)
 {
 	List *schema_keys = missing_schema_keys(c);
 	List *relids;
@@ -410,7 +460,6 @@ static List *queue_and_reserve(DdlCommand *c)
 	ddl_queue(c, relids);
 	(void) reserve_keys(keys, n, choose_wait(schema_keys));
 	pfree(keys);
-	return relids;
 }
 
 /*
@@ -438,12 +487,14 @@ static bool lock_patiently(Acquisition *acquisition, void (*lock)(void *arg), vo
 	return locked;
 }
 
-static void lock_against_truncation(void *relids)
+static void lock_against_truncation(void *arg)
 {
+	const DdlCommand *c = arg;
 	ListCell *cell;
 
-	foreach (cell, (List *) relids)
-		LockRelationOid(lfirst_oid(cell), RowShareLock);
+	foreach (cell, c->relations)
+		LockRelationOid(lfirst_oid(cell),
+						Min(RowShareLock, ddl_relation_lock_mode(c, lfirst_oid(cell))));
 }
 
 /*
@@ -454,8 +505,8 @@ static bool reserve_unless_truncated(void *arg)
 {
 	Acquisition *acquisition = arg;
 
-	return lock_patiently(acquisition, lock_against_truncation,
-						  queue_and_reserve(acquisition->command));
+	queue_and_reserve(acquisition->command);
+	return lock_patiently(acquisition, lock_against_truncation, acquisition->command);
 }
 
 /* The names may mean other relations after the wait for the schema keys. */
@@ -483,7 +534,7 @@ static bool reserve_and_try_to_lock(void *arg)
 	if (ddl_locks_relations(acquisition->command))
 		reserve_for(acquisition->command);
 	else
-		(void) queue_and_reserve(acquisition->command);
+		queue_and_reserve(acquisition->command);
 	return lock_patiently(acquisition, lock_current_relations, acquisition);
 }
 
@@ -518,6 +569,9 @@ static void acquire_keys_and_reads(Acquisition *acquisition)
 	while (!subtransaction_keep_if(reserve_and_try_to_lock, acquisition));
 }
 
+/* The last transaction that has asked for the keys of a schema change. */
+static LocalTransactionId changing_lxid = InvalidLocalTransactionId;
+
 /* Take the next locks or keys. Returns true if the command must be classified again. */
 static bool acquire_missing(Acquisition *acquisition)
 {
@@ -532,6 +586,7 @@ static bool acquire_missing(Acquisition *acquisition)
 			read_know_schema();
 		return !c->fresh;
 	}
+	changing_lxid = pg_lxid(MyProc);
 	confined_decide(c);
 	confined_await_conflicts(c);
 	schema_keys = missing_schema_keys(c);
@@ -542,7 +597,7 @@ static bool acquire_missing(Acquisition *acquisition)
 		acquire_keys_and_tables(acquisition);
 		return true;
 	}
-	if (schema_keys != NIL && (acquisition->reads.names != NIL || acquisition->reads.query != NULL))
+	if (schema_keys != NIL && read_locks_any(&acquisition->reads))
 	{
 		acquire_keys_and_reads(acquisition);
 		return true;
@@ -553,15 +608,15 @@ static bool acquire_missing(Acquisition *acquisition)
 	if (relids != NIL && cluster_runs_0_7() && !ddl_locks_relations(c))
 		(void) subtransaction_keep_if(reserve_unless_truncated, acquisition);
 	else if (n > 0)
-		(void) queue_and_reserve(c);
+		queue_and_reserve(c);
 	return n > 0 || !c->fresh;
 }
 
-void ddl_classify_and_reserve(DdlCommand *c)
+static void acquire_all(void *arg)
 {
+	DdlCommand *c = arg;
 	Acquisition acquisition = {.command = c, .patience_ms = Max(1, DeadlockTimeout / 4)};
 
-	ddl_classify(c);
 	while (nodedb_replicate_ddl && (c->scope == DDL_CLUSTER || c->retry_fresh))
 	{
 		session_before_utility();
@@ -571,4 +626,42 @@ void ddl_classify_and_reserve(DdlCommand *c)
 		c->fresh = true;
 		ddl_classify(c);
 	}
+}
+
+/* Another schema change can cancel the reservation to break a cycle (node/circle.c). */
+static bool is_canceled(void *arg, const ErrorData *error)
+{
+	const NodedbSlot *slot = nodedb_my_slot();
+
+	return error->sqlerrcode == ERRCODE_T_R_SERIALIZATION_FAILURE && !session_is_doomed() &&
+		   slot_state(pg_atomic_read_u64(&nodedb_my_slot()->word)) == SLOT_REFUSED &&
+		   slot->verdict.kind == VERDICT_ABORT_CANCELLED;
+}
+
+void ddl_classify_and_reserve(DdlCommand *c)
+{
+	ddl_classify(c);
+	confined_begin(c);
+	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || placement_groups() == 1 ||
+		!may_give_up_keys())
+	{
+		acquire_all(c);
+		return;
+	}
+	session_before_utility();
+	while (!subtransaction_try(acquire_all, is_canceled, c))
+	{
+		c->fresh = false;
+		ddl_classify(c);
+	}
+}
+
+void ddl_emit_log(ErrorData *error)
+{
+	if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED && MyProc != NULL &&
+		LocalTransactionIdIsValid(changing_lxid) && changing_lxid == pg_lxid(MyProc))
+		error->hint = MemoryContextStrdup(
+			error->assoc_context,
+			"Schema changes of one database wait for each other, even on different tables. Retry "
+			"the transaction, and run migrations that use the same tables one after another.");
 }

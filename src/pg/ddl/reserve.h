@@ -18,6 +18,11 @@ extern void ddl_reserve_cluster(void);
 /* Reserve a list from schema_keys.h. The second call returns false instead of waiting. */
 extern void ddl_reserve_keys(const List *keys);
 extern bool ddl_try_reserve_keys(const List *keys);
+/*
+ * At pre-commit: reserve these keys, and those of the tables whose rows a schema change has written
+ * or locked. Its entry cannot be proposed again, so it must not meet a conflict on them.
+ */
+extern void ddl_reserve_for_commit(const List *keys);
 
 /*
  * Add a command's schema keys to the write set, which makes the transaction a schema change. With

@@ -8,8 +8,8 @@
  * 1. A user who may not run the command locks nothing.
  * 2. A mode is never weaker than what the command takes on a replica. Where it is not known
  *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
- * 3. Modes below SHARE stay on their node in a schema change. They block no reader and no writer,
- *    and the appliers' locks order them with the strong ones.
+ * 3. A mode below SHARE is taken on all nodes only if PostgreSQL takes it on the table itself. The
+ *    command then waits for each node's index builder or VACUUM before it has the schema lock.
  */
 #include "table_locks.h"
 
@@ -68,6 +68,7 @@ static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 /*
  * The keys of unique values depend on the index's name, but a plain reader has none. Its commit must
  * not wait for the reservation, because the renaming transaction may need one of its locks next.
+ * A materialized view has no concurrent writers, so its keys do not matter.
  * PostgreSQL also accepts ALTER INDEX for the table itself, which then has one of the two names.
  */
 static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
@@ -77,8 +78,9 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 					strcmp(table, stmt->relation->relname) != 0 &&
 					strcmp(table, stmt->newname) != 0;
 
-	return is_index && cluster_runs_0_7() && !replicas_are_partial() ? ExclusiveLock
-																	 : AccessExclusiveLock;
+	if (!is_index || !cluster_runs_0_7() || replicas_are_partial())
+		return AccessExclusiveLock;
+	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
 LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
@@ -120,6 +122,24 @@ static TableLockWait wait_of(const DdlCommand *c)
 																				 : TABLE_LOCK_QUEUE;
 }
 
+/* Returns the relations that a command with a weak mode locks on all nodes (invariant 3). */
+static List *weakly_locked(const DdlCommand *c)
+{
+	const ObjectAddress *named = c->named != NIL ? linitial(c->named) : NULL;
+	List *relids = NIL;
+	ListCell *cell;
+
+	if (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_INDEX)
+		return NIL;
+	if (named == NULL || named->classId != RelationRelationId ||
+		!list_member_oid(c->relations, named->objectId) || !cluster_runs_0_7())
+		return NIL;
+	foreach (cell, find_all_inheritors(named->objectId, NoLock, NULL))
+		if (list_member_oid(c->relations, lfirst_oid(cell)))
+			relids = lappend_oid(relids, lfirst_oid(cell));
+	return relids;
+}
+
 bool ddl_locks_relations(const DdlCommand *c)
 {
 	/* PostgreSQL locks only the index. But a transaction and its branches refer to it by name. */
@@ -127,7 +147,8 @@ bool ddl_locks_relations(const DdlCommand *c)
 		!replicas_are_partial())
 		return false;
 	/* The script of an extension names its own locks while it runs. */
-	return c->relations != NIL && ddl_lock_mode(c->stmt) >= ShareLock &&
+	return c->relations != NIL &&
+		   (ddl_lock_mode(c->stmt) >= ShareLock || weakly_locked(c) != NIL) &&
 		   !ddl_is_extension(c->stmt) && lock_owner_policy() != LOCK_POLICY_NONE;
 }
 
@@ -143,19 +164,19 @@ static void lock_in_order(void *arg)
 {
 	Locking *locking = arg;
 	const DdlCommand *c = locking->command;
+	List *relids = ddl_lock_mode(c->stmt) >= ShareLock ? c->as_named : weakly_locked(c);
 	ListCell *cell;
 
 	foreach (cell, locking->first)
 		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
-	foreach (cell, c->as_named)
+	foreach (cell, relids)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
 		/* Each node's shard builder reads the table until the command takes its files. */
 		if (IsA(c->stmt, CallStmt))
 			mode = ExclusiveLock;
-		if (mode >= ShareLock)
-			locking->any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
+		locking->any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
 	}
 }
 
