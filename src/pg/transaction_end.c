@@ -13,6 +13,7 @@
  *    which happens in an applier's row or in session_at_xact().
  * 3. Only session/foreign.c registers another callback, because it must precede that of a foreign
  *    data wrapper, which can be registered at any time.
+ * 4. No function before session_at_xact() keeps a lock that an earlier ticket may need.
  */
 #include "transaction_end.h"
 
@@ -25,8 +26,8 @@ static void at_xact(XactEvent event, void *arg)
 	locality_at_xact(event);	/* ends a move's claim on table locks */
 
 	/* Capturing rows runs the code of types and indexes, which may choose stand-in OIDs. */
-	direct_heap_at_xact(event);	 /* captures changes that bypassed the access method */
-	value_tokens_at_xact(event); /* records the stand-in OIDs that the transaction has chosen */
+	direct_heap_at_xact(event);		   /* captures changes that bypassed the access method */
+	value_tokens_check_at_xact(event); /* refuses stand-in OIDs that have become ambiguous */
 
 	/* A process is at most one kind of applier. Each moves the turnstile after its commit. */
 	applier_at_xact(event);
@@ -58,6 +59,7 @@ static void at_xact(XactEvent event, void *arg)
 	/* This proposes the transaction and waits for its turn. After the commit, it ends the turn. */
 	session_at_xact(event);
 
+	value_tokens_at_xact(event);	 /* records the chosen stand-in OIDs, during the turn */
 	read_view_at_xact(event);		 /* forgets the transaction's read views */
 	read_at_xact(event);			 /* forgets what an aborted transaction has waited for */
 	local_writers_at_xact(event);	 /* records a change of node-local tables, during the turn */

@@ -53,6 +53,7 @@ extern void slow_commits_at_xact(XactEvent event);
 extern void staged_at_xact(XactEvent event);
 extern void token_sweep_at_xact(XactEvent event);
 extern void value_tokens_at_xact(XactEvent event);
+extern void value_tokens_check_at_xact(XactEvent event);
 extern void walsender_at_xact(XactEvent event);
 
 extern void advisory_at_subxact(SubXactEvent event);

@@ -14,7 +14,7 @@ import subprocess
 from harness import LONG, Cluster, equal, fails, long_test, main, poll, setup, skip, test
 from cluster import as_postgres
 from damage import a_round, behind_its_back, wait_repaired
-from scenario import BIN, local, release, stop_applier, stopped
+from scenario import BIN, Session, local, release, stop_applier, stopped
 import plain
 import pq
 import replicas
@@ -193,6 +193,27 @@ def a_stored_number_is_not_given_to_a_later_object(c):
     c.execute(1, "INSERT INTO future SELECT $1::int + n, 0 FROM generate_series(1, 99) n", start)
     c.execute(1, "CREATE TABLE later (); INSERT INTO future VALUES ('later', 1)")
     everywhere(c, "SELECT sum(n) || '/' || count(*) FROM future JOIN pg_class ON oid = t", "1/1")
+
+
+@test
+def a_commit_that_records_a_number_does_not_block_an_earlier_one(c):
+    create(c, "recorded", "t regclass")
+    insert = "INSERT INTO recorded VALUES ('3900000000'), ('%d')"
+    c.wait_caught_up()
+    with Session(c, 3, "SET nodedb.read_consistency = local") as session:
+        stop_applier(c, 3, "apply-read")
+        try:
+            c.execute(1, insert % 3_900_000_001)
+            stopped(c, 3, "apply-read")
+            session.start(insert % 3_900_000_002)
+            poll("the second commit", lambda: c.value(1, "SELECT count(*) FROM recorded") == "4")
+        finally:
+            stop_applier(c, 3, "")
+            release(c, 3, "apply-read")
+        equal(session.end(), "ok")
+    everywhere(c, "SELECT count(*) || '/' || count(DISTINCT t) FROM recorded", "4/3")
+    everywhere(c, "SELECT count(*) FROM pg_seclabel"
+                  " WHERE provider LIKE 'nodedb dropped OID 390000000_'", "3")
 
 
 @long_test

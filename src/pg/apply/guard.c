@@ -38,9 +38,11 @@
 #include "access/xlog_internal.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "replication/syncrep.h"
 #include "storage/ipc.h"
+#include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/procarray.h"
 #include "utils/guc.h"
@@ -151,7 +153,24 @@ orphan_at_turn(void)
 }
 
 static void
-kick(int pid, int backend, bool holds_write_lock)
+report_demotion(int pid, uint64 ticket, const LockInstanceData *wanted)
+{
+	const char *waiter = GetBackgroundWorkerTypeByPid(wanted->pid);
+	StringInfoData lock;
+
+	initStringInfo(&lock);
+	DescribeLockTag(&lock, &wanted->locktag);
+	ereport(LOG,
+			(errmsg("nodedb: process %d, certified with ticket " UINT64_FORMAT ", blocks ticket " UINT64_FORMAT " and is demoted",
+					pid, ticket, pg_atomic_read_u64(&nodedb_shared->turn)),
+			 errdetail("Certified transactions should never block each other, but this one held a lock that is not a certification key. "
+					   "Process %d (%s) waits for %s on %s.", wanted->pid, waiter != NULL ? waiter : "exited",
+					   GetLockmodeName(wanted->locktag.locktag_lockmethodid, wanted->waitLockMode), lock.data),
+			 errhint("Please report this as a bug in nodedb.")));
+}
+
+static void
+kick(int pid, int backend, const LockInstanceData *wanted, bool holds_write_lock)
 {
 	NodedbSlot *slot = &nodedb_slots[backend];
 	PGPROC	   *proc = BackendPidGetProc(pid);
@@ -193,11 +212,7 @@ kick(int pid, int backend, bool holds_write_lock)
 			slot->demoted_request = word >> 8;
 			pg_atomic_fetch_add_u64(&nodedb_shared->demoted, 1);
 			if (later && slot->committing && !aside_list_is_locking())	/* a fence changes nothing, but its backend may hold what it likes */
-				ereport(LOG,
-						(errmsg("nodedb: process %d, certified with ticket " UINT64_FORMAT ", blocks ticket " UINT64_FORMAT " and is demoted",
-								pid, slot->ticket, pg_atomic_read_u64(&nodedb_shared->turn)),
-						 errdetail("Certified transactions should never block each other, but this one held a lock that is not a certification key."),
-						 errhint("Please report this as a bug in nodedb.")));
+				report_demotion(pid, slot->ticket, wanted);
 			SetLatch(&proc->procLatch);
 		}
 		return;
@@ -334,7 +349,7 @@ free_applier(int applier, bool prepares)
 				other = other->lockGroupLeader;
 			if (other == NULL || pg_backend(other) < 0 || (prepares && !is_at_chore(other)))
 				continue;
-			kick(other->pid, pg_backend(other),
+			kick(other->pid, pg_backend(other), wanted,
 				 holds && (l->locktag.locktag_type != LOCKTAG_RELATION || (l->holdMask & ~(LOCKBIT_ON(AccessShareLock) | LOCKBIT_ON(RowShareLock))) != 0));
 		}
 	}

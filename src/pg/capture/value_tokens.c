@@ -13,6 +13,9 @@
  *    an object with a recorded OID fails, and makes the counter skip such OIDs.
  * 4. A stand-in depends only on the token, the database and the OIDs in use, so sessions that cannot
  *    record it still choose the same one.
+ * 5. A transaction records its choices during its turn, because the lock that it needs for that is
+ *    no certification key, and an earlier ticket may need it too. It checks them before it is
+ *    proposed. If a contradiction arises later, the applier replays the transaction.
  */
 #include "value_tokens.h"
 
@@ -130,7 +133,26 @@ pg_noreturn static void raise_ambiguous(const RecordedToken *mapping)
 					errhint("Retry the transaction.")));
 }
 
+/* If a recorded mapping contradicts this choice, forgets the choice and raises an error. */
+static bool is_recorded(RecordedToken mapping)
+{
+	Oid object = recorded_oid(mapping.catalog, mapping.token);
+
+	if (object == mapping.object)
+		return true;
+	if (!OidIsValid(object) && recorded_token(mapping.catalog, mapping.object) == 0)
+		return false;
+	pending = list_delete_ptr(pending, hash_search(choices, &mapping, HASH_REMOVE, NULL));
+	raise_ambiguous(&mapping);
+}
+
 /* Any transaction that writes may have stored the stand-ins that it has read. */
+static bool must_record(XactEvent event)
+{
+	return event == XACT_EVENT_PRE_COMMIT && pending != NIL &&
+		   TransactionIdIsValid(GetTopTransactionIdIfAny());
+}
+
 static void record_pending(void)
 {
 	LOCKTAG writers;
@@ -140,24 +162,29 @@ static void record_pending(void)
 	while (pending != NIL)
 	{
 		RecordedToken mapping = ((Choice *) llast(pending))->mapping;
-		Oid object = recorded_oid(mapping.catalog, mapping.token);
 
 		pending = list_delete_last(pending);
 		(void) hash_search(choices, &mapping, HASH_REMOVE, NULL);
-		if (object == mapping.object)
-			continue;
-		if (OidIsValid(object) || recorded_token(mapping.catalog, mapping.object) != 0)
-			raise_ambiguous(&mapping);
-		record_mapping(mapping.catalog, mapping.object, mapping.token);
+		if (!is_recorded(mapping))
+			record_mapping(mapping.catalog, mapping.object, mapping.token);
 	}
+}
+
+void value_tokens_check_at_xact(XactEvent event)
+{
+	ListCell *cell;
+
+	if (!must_record(event))
+		return;
+	foreach (cell, pending)
+		(void) is_recorded(((Choice *) lfirst(cell))->mapping);
 }
 
 void value_tokens_at_xact(XactEvent event)
 {
 	ListCell *cell;
 
-	if (event == XACT_EVENT_PRE_COMMIT && pending != NIL &&
-		TransactionIdIsValid(GetTopTransactionIdIfAny()))
+	if (must_record(event))
 		record_pending();
 	foreach (cell, pending)
 		((Choice *) lfirst(cell))->is_pending = false;
