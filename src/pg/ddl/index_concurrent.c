@@ -134,6 +134,8 @@ typedef struct Build
 	/* of the session */
 	Oid relid; /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
+	bool may_change_name;		 /* the command gives no name, and none has been announced */
+	bool follows_rename;		 /* this command has discarded a build of the same index */
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
 	char *definition;			 /* of a part, once it is adopted */
 	char *replayed;				 /* the same, as this session's settings read it */
@@ -188,12 +190,28 @@ bool ddl_is_concurrent_build(Node *stmt)
 		   (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
 }
 
-/* `stmt` is analyzed. */
+static void look_for_name(void *arg)
+{
+	Build *b = arg;
+
+	b->open = internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2",
+							ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name)), 1);
+}
+
+/* Choose as PostgreSQL does, but also avoid the names of builds. `stmt` is analyzed. */
 static char *choose_name(IndexStmt *stmt, const char *table, Oid schema, const char *label)
 {
 	List *columns = list_concat_copy(stmt->indexParams, stmt->indexIncludingParams);
+	Build b = {.schema = get_namespace_name(schema)};
 
-	return ChooseRelationName(table, ddl_index_name_columns(columns), label, schema, false);
+	for (int n = 0;; n++)
+	{
+		b.name = makeObjectName(table, ddl_index_name_columns(columns),
+								n == 0 ? label : psprintf("%s%d", label, n));
+		session_internal(look_for_name, &b);
+		if (b.open == 0 && !OidIsValid(get_relname_relid(b.name, schema)))
+			return b.name;
+	}
 }
 
 /* The builders ignore the tablespace, so they do not report PostgreSQL's errors about it. */
@@ -308,7 +326,13 @@ static void announce(void *arg)
 				  ARGUMENT_TEXT(b->text), ARGUMENT_TEXT(b->search_path),
 				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->role));
 
-	internal_read("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", arguments, 1);
+	/* An absent node has kept its row. What it has built is the same index, so it may keep that too. */
+	if (b->follows_rename)
+		internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
+					 "session = $6 AND state = 'unwanted'",
+					 arguments);
+	/* Unlike internal_read(), this sees the deletion. */
+	internal_run("SELECT FROM nodedb.index_builds WHERE schema = $1 AND name = $2", arguments);
 	if (SPI_processed > 0)
 		refuse_as_busy(b);
 	internal_run("INSERT INTO nodedb.index_builds (schema, name, node_id, table_name, command, "
@@ -857,17 +881,46 @@ static bool has_met_rename(Build *b, const ErrorData *error)
 	return found;
 }
 
+/* Step 1, which commits. Returns false if another session has taken the chosen name meanwhile. */
+static bool try_to_announce(Build *b)
+{
+	if (!b->may_change_name)
+	{
+		session_internal(announce_parts, b);
+		commit();
+		return true;
+	}
+	commit(); /* the portal's own transaction must not be aborted */
+	PG_TRY();
+	{
+		in_own_transaction(announce_parts, b);
+		b->may_change_name = false;
+	}
+	PG_CATCH();
+	{
+		if (geterrcode() != ERRCODE_OBJECT_IN_USE && geterrcode() != ERRCODE_UNIQUE_VIOLATION)
+			PG_RE_THROW();
+		FlushErrorState();
+		AbortCurrentTransaction();
+	}
+	PG_END_TRY();
+	return !b->may_change_name;
+}
+
 /*
  * Step 3 commits in here, so that an error from another node makes the rows unwanted too. Returns
- * false if the table was renamed, once the nodes have dropped what they had built.
+ * false if the name was taken, or if the table was renamed and the nodes have dropped the index.
  */
 static bool run_build(Build *b)
 {
 	MemoryContext context = b->context;
 	volatile bool must_restart = false;
 
-	session_internal(announce_parts, b);
-	commit();
+	if (!try_to_announce(b))
+	{
+		StartTransactionCommand();
+		return false;
+	}
 	PG_TRY();
 	{
 		MemoryContextSwitchTo(context);
@@ -936,19 +989,22 @@ static bool run_build(Build *b)
 	return !must_restart;
 }
 
-/* Returns false if the build must begin again. The statement keeps the name that is chosen here. */
+/* Returns false if the build must begin again. The statement keeps a name that was announced. */
 static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text,
-									  bool calls_user_code)
+									  bool calls_user_code, bool is_restart)
 {
 	Oid schema = get_rel_namespace(relid);
 	Build b = {.context = CurrentMemoryContext, .relid = relid};
+	bool is_done;
 
 	b.schema = get_namespace_name(schema);
 	b.table = get_rel_name(relid);
 	if (b.table == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
 						errmsg("relation \"%s\" does not exist", analyzed->relation->relname)));
-	if (analyzed->idxname == NULL)
+	b.may_change_name = analyzed->idxname == NULL;
+	b.follows_rename = is_restart && !b.may_change_name;
+	if (b.may_change_name)
 		analyzed->idxname = choose_name(analyzed, b.table, schema, "idx");
 	b.name = analyzed->idxname;
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
@@ -957,7 +1013,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	b.unique = analyzed->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
-	if (OidIsValid(get_relname_relid(b.name, schema)))
+	if (!b.may_change_name && OidIsValid(get_relname_relid(b.name, schema)))
 	{
 		session_internal(refuse_if_being_removed, &b);
 		ereport(analyzed->if_not_exists ? NOTICE : ERROR,
@@ -968,7 +1024,10 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	}
 	describe_settings(&b, expressions_of(analyzed) != NIL, calls_user_code);
 	list_parts(&b, relid, analyzed);
-	return run_build(&b);
+	is_done = run_build(&b);
+	if (b.may_change_name)
+		analyzed->idxname = NULL;
+	return is_done;
 }
 
 void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
@@ -987,14 +1046,14 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	/* This raises PostgreSQL's own errors before any node has begun. */
 	analyzed = transformIndexStmt(relid, copyObject(stmt), text);
 	calls_user_code = session_settings_creates_user_index(stmt);
-	for (bool is_done = build_under_current_names(relid, analyzed, text, calls_user_code);
+	for (bool is_done = build_under_current_names(relid, analyzed, text, calls_user_code, false);
 		 !is_done;)
 	{
 		PushActiveSnapshot(GetTransactionSnapshot());
 		session_before_utility();
 		LockRelationOid(relid, AccessShareLock);
 		MemoryContextSwitchTo(context);
-		is_done = build_under_current_names(relid, analyzed, text, calls_user_code);
+		is_done = build_under_current_names(relid, analyzed, text, calls_user_code, true);
 		if (ActiveSnapshotSet())
 			PopActiveSnapshot();
 	}
