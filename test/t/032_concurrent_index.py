@@ -616,11 +616,12 @@ def index_is_not_used_until_its_build_has_ended(c):
 
 
 @test
-def leftover_of_reindex_is_neither_attached_nor_copied(c):
+def local_index_is_neither_attached_nor_copied(c):
 	partitioned(c, "ul")
 	make(c, "CREATE INDEX ul_v ON ul1 (v)", "REINDEX INDEX CONCURRENTLY ul_v", "COMMENT ON INDEX ul_v IS 'x'")
-	cancel_reindex(c, 3, "ul_v")
-	make(c, "TRUNCATE ul", "ALTER TABLE ul ALTER v TYPE bigint", "DROP INDEX ul_v")
+	make(c, "DROP INDEX ul_v")
+	c.execute(3, "SET nodedb.replicate_ddl = off; CREATE INDEX ul_v_ccnew ON ul1 (v)")
+	make(c, "TRUNCATE ul", "ALTER TABLE ul ALTER v TYPE bigint")
 	fails("55006", c.execute, 3, "CREATE INDEX ON ul (v)")
 	make(c, "CREATE INDEX ON ul (v)", "CREATE TABLE ul2 (LIKE ul1 INCLUDING INDEXES)", "INSERT INTO ul VALUES (1, 7)")
 	equal(indexes(c, 3, "ul"), "ul1_v_idx ul2_v_idx ul_v_ccnew ul_v_idx")
@@ -629,6 +630,52 @@ def leftover_of_reindex_is_neither_attached_nor_copied(c):
 	c.wait_caught_up()
 	for i in c:
 		equal(indexes(c, i, "ul"), "ul1_v_idx ul2_v_idx ul_v_idx")
+
+
+@test
+def leftover_of_reindex_goes_with_the_next_exclusive_command(c):
+	make(c, "CREATE TABLE ux (v int); CREATE UNIQUE INDEX ux_v ON ux (v); CREATE SCHEMA uy; CREATE TABLE uy.ux_v_ccnew ()")
+	for node, sql in ((1, "ALTER TABLE ux ALTER v TYPE bigint"), (3, "ALTER TABLE ux ALTER v TYPE int"),
+					  (1, "ALTER TABLE ux SET SCHEMA uy; ALTER TABLE uy.ux SET SCHEMA public"), (1, "TRUNCATE ux; DROP INDEX ux_v")):
+		cancel_reindex(c, 3, "ux_v")
+		c.execute(node, sql)
+		c.wait_caught_up()
+		equal(indexes(c, 3, "ux"), indexes(c, 1, "ux"), sql)
+	for node in 1, 3:
+		make(c, "CREATE UNIQUE INDEX ux_v ON ux (v)")
+		cancel_reindex(c, 3, "ux_v")
+		c.execute(node, "DROP INDEX CONCURRENTLY ux_v")
+		c.wait_caught_up()
+		equal(indexes(c, 3, "ux"), None, "dropped through node %d" % node)
+
+
+@test
+def parallel_builds_choose_different_names(c):
+	tables = ["long" * 15 + str(n) for n in range(4)]
+	make(c, ";".join("CREATE TABLE %s (v int)" % table for table in tables))
+	with Session(c, 1) as one, Session(c, 1) as two, Session(c, 2) as three, Session(c, 3) as four:
+		for session, table in zip((one, two, three, four), tables):
+			session.start("CREATE INDEX CONCURRENTLY ON %s (v)" % table)
+		equal([session.end() for session in (one, two, three, four)], ["ok"] * 4)
+	for table in tables:
+		valid_everywhere(c, c.value(1, "SELECT indexname FROM pg_indexes WHERE tablename = $1", table))
+
+
+@long_test
+def build_follows_a_rename_while_a_node_is_down(c):
+	make(c, "CREATE TABLE uw (v int)")
+	with built(c, "CREATE INDEX CONCURRENTLY uw_v ON uw (v)") as session:
+		c.stop(3)
+		c.execute(2, "ALTER TABLE uw RENAME TO uw_new")
+		release(c, 1, "index-built")
+		poll("the next build", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid' AND table_name = 'uw_new'") == "2", SECONDS)
+		stopped(c, 1, "index-built")
+		release(c, 1, "index-built")
+		equal(session.end(), "ok")
+	c.start(3)
+	c.wait_ready()
+	valid_everywhere(c, "uw_v")
+	equal(indexes(c, 3, "uw"), "uw_v")
 
 
 @test
@@ -681,8 +728,8 @@ def node_that_was_down_ignores_its_own_indexes(c):
 	c.start(3)
 	c.wait_ready()
 	c.wait_caught_up()
-	equal(set(indexes(c, 3, "ud").split()) ^ set(indexes(c, 1, "ud").split()), {"ud_v_ccnew", "ud_mine"})
-	c.execute(3, "DROP INDEX ud_v_ccnew, ud_mine")
+	equal(set(indexes(c, 3, "ud").split()) ^ set(indexes(c, 1, "ud").split()), {"ud_mine"})
+	c.execute(3, "DROP INDEX ud_mine")
 	same_schema(c)
 
 

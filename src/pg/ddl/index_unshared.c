@@ -10,6 +10,7 @@
  * The mark is a normal dependency of the index on its whole table, which PostgreSQL never records.
  * A builder's index also depends on nodedb.index_builds. REINDEX CONCURRENTLY exchanges the
  * dependencies of its two indexes, so the mark stays with the one that is to be dropped.
+ * The transient index of a client's REINDEX has a normal dependency on nodedb.index_builds instead.
  *
  * Invariants:
  * 1. An index gets its mark in the transaction that creates it, so no failure leaves it unmarked.
@@ -20,6 +21,8 @@
  *    write no rows to existing tables run that way, so a hidden index misses no entry.
  * 4. An unshared index and a shared one are never attached to each other.
  * 5. A replay adopts an unshared index only if it has the origin's table and definition.
+ * 6. What a failed REINDEX CONCURRENTLY has left does not outlast a schema change that locks
+ *    its table exclusively. Such a command could make it valid, or drop the index that it copies.
  */
 #include "index_unshared.h"
 
@@ -41,6 +44,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
+#include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
@@ -57,6 +61,7 @@ typedef struct Dropped
 	Oid schema;
 	char *name;
 	bool is_build;
+	bool is_transient;
 } Dropped;
 
 bool index_unshared_in_builder;
@@ -115,7 +120,7 @@ static List *unshared_dependents(Oid relid, DependencyType type)
 
 		if (form->classid == RelationRelationId && form->refobjsubid == 0 &&
 			form->deptype == (char) type && index_is_unshared(form->objid) &&
-			(type == DEPENDENCY_AUTO || IndexGetRelation(form->objid, true) == relid))
+			(relid == builds_table() || IndexGetRelation(form->objid, true) == relid))
 			indexes = list_append_unique_oid(indexes, form->objid);
 	}
 	catalog_scan_end(scan);
@@ -142,6 +147,12 @@ static void mark(Oid index, Oid table, bool is_build)
 						   DEPENDENCY_AUTO);
 }
 
+static void mark_transient(Oid index)
+{
+	recordDependencyOn(&(ObjectAddress){RelationRelationId, index, 0},
+					   &(ObjectAddress){RelationRelationId, builds_table(), 0}, DEPENDENCY_NORMAL);
+}
+
 static void mark_existing(Oid index, bool is_build)
 {
 	if (index_is_unshared(index))
@@ -156,9 +167,21 @@ void index_unshared_unmark(Oid index)
 		return;
 	(void) deleteDependencyRecordsForSpecific(RelationRelationId, index, DEPENDENCY_NORMAL,
 											  RelationRelationId, IndexGetRelation(index, false));
+	(void) deleteDependencyRecordsForSpecific(RelationRelationId, index, DEPENDENCY_NORMAL,
+											  RelationRelationId, builds_table());
 	(void) deleteDependencyRecordsForSpecific(RelationRelationId, index, DEPENDENCY_AUTO,
 											  RelationRelationId, builds_table());
 	CommandCounterIncrement();
+}
+
+/* The index's row is not visible yet, but the relation cache has it. */
+static bool is_named_as_transient(Oid index)
+{
+	Relation rel = RelationIdGetRelation(index);
+	bool found = strstr(RelationGetRelationName(rel), "_ccnew") != NULL;
+
+	RelationClose(rel);
+	return found;
 }
 
 /* Only a concurrent command creates an index that is not ready. Its row is not visible yet. */
@@ -178,9 +201,12 @@ static void mark_if_concurrent(Oid relid)
 		table = ((Form_pg_index) GETSTRUCT(tuple))->indrelid;
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
-	if (OidIsValid(table) && OidIsValid(nodedb_am_oid()) &&
-		ddl_relation_scope(table) == DDL_CLUSTER)
-		mark(relid, table, index_unshared_in_builder);
+	if (!OidIsValid(table) || !OidIsValid(nodedb_am_oid()) ||
+		ddl_relation_scope(table) != DDL_CLUSTER)
+		return;
+	mark(relid, table, index_unshared_in_builder);
+	if (!index_unshared_in_builder && is_named_as_transient(relid))
+		mark_transient(relid);
 }
 
 /* ---- indexes that ALTER TABLE creates again ---- */
@@ -192,7 +218,8 @@ static List *current_dropped(void)
 
 static void remember_dropped(Oid index)
 {
-	Dropped found = {get_rel_namespace(index), get_rel_name(index), index_unshared_is_build(index)};
+	Dropped found = {get_rel_namespace(index), get_rel_name(index), index_unshared_is_build(index),
+					 depends_on(index, builds_table(), DEPENDENCY_NORMAL)};
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 
 	found.name = pstrdup(found.name);
@@ -220,6 +247,11 @@ static void mark_recreated(const Node *stmt)
 			continue;
 		foreach (member, find_all_inheritors(index, NoLock, NULL))
 			mark_existing(lfirst_oid(member), old->is_build);
+		if (old->is_transient)
+		{
+			mark_transient(index);
+			CommandCounterIncrement();
+		}
 	}
 }
 
@@ -229,6 +261,43 @@ void index_unshared_object_access(ObjectAccessType access, Oid relid)
 		mark_if_concurrent(relid);
 	else if (access == OAT_DROP && index_is_unshared(relid))
 		remember_dropped(relid);
+}
+
+/* ---- dropping ---- */
+
+static void drop_unshared(Oid index, const char *reason)
+{
+	PushActiveSnapshot(GetTransactionSnapshot());
+	ereport(
+		LOG,
+		(errmsg("nodedb: dropping node-local index \"%s\" because %s", get_rel_name(index), reason),
+		 errdetail("Its definition was: %s", TextDatumGetCString(DirectFunctionCall1(
+												 pg_get_indexdef, ObjectIdGetDatum(index))))));
+	performDeletion(&(ObjectAddress){RelationRelationId, index, 0}, DROP_CASCADE,
+					PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY);
+	CommandCounterIncrement();
+	PopActiveSnapshot();
+}
+
+static bool holds_exclusively(Oid table)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, table);
+	return pg_holds_lock(&tag, AccessExclusiveLock);
+}
+
+/* A running REINDEX holds a lock on the table, so the exclusive lock shows that it has ended. */
+static void drop_leftovers(void)
+{
+	ListCell *cell;
+
+	foreach (cell, unshared_dependents(builds_table(), DEPENDENCY_NORMAL))
+		if (holds_exclusively(IndexGetRelation(lfirst_oid(cell), true)))
+		{
+			drop_unshared(lfirst_oid(cell), "a failed REINDEX CONCURRENTLY has left it");
+			dropped = NIL;
+		}
 }
 
 /* ---- at the origin ---- */
@@ -379,6 +448,7 @@ void index_unshared_finish(DdlCommand *c)
 		if (object->classId == RelationRelationId && index_is_unshared(object->objectId))
 			c->created = foreach_delete_current(c->created, cell);
 	}
+	drop_leftovers();
 	if (!IsA(c->stmt, IndexStmt) && !IsA(c->stmt, AlterTableStmt))
 		return;
 	foreach (cell, c->relations)
@@ -504,20 +574,6 @@ static void run_hidden(List *tables, void (*run)(void *arg), void *arg)
 		invalidate_tables(tables);
 }
 
-static void drop_unshared(Oid index, const char *reason)
-{
-	PushActiveSnapshot(GetTransactionSnapshot());
-	ereport(
-		LOG,
-		(errmsg("nodedb: dropping node-local index \"%s\" because %s", get_rel_name(index), reason),
-		 errdetail("Its definition was: %s", TextDatumGetCString(DirectFunctionCall1(
-												 pg_get_indexdef, ObjectIdGetDatum(index))))));
-	performDeletion(&(ObjectAddress){RelationRelationId, index, 0}, DROP_CASCADE,
-					PERFORM_DELETION_INTERNAL | PERFORM_DELETION_QUIETLY);
-	CommandCounterIncrement();
-	PopActiveSnapshot();
-}
-
 void index_unshared_drop_all(Oid table)
 {
 	ListCell *cell;
@@ -582,11 +638,19 @@ void index_unshared_replay(Node *stmt, const List *results, void (*run)(void *ar
 			tables = lappend_oid(tables, lfirst_oid(cell));
 	if (create != NULL && create->if_not_exists)
 		check_adoption(create, results);
+	/* The name of a leftover may be taken in the new schema. */
+	if (IsA(stmt, AlterObjectSchemaStmt) && ((AlterObjectSchemaStmt *) stmt)->relation != NULL)
+	{
+		(void) RangeVarGetRelid(((AlterObjectSchemaStmt *) stmt)->relation, AccessExclusiveLock,
+								true);
+		drop_leftovers();
+	}
 	if (tables != NIL)
 		run_hidden(tables, run, arg);
 	else
 		run(arg);
 	mark_recreated(stmt);
+	drop_leftovers();
 	if (create != NULL && create->if_not_exists && !results_contain(results, RESULT_NO_ADOPTION))
 		index_unshared_unmark(find_beside(create->relation, create->idxname));
 }
