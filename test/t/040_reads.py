@@ -299,18 +299,6 @@ def the_size_of_a_table_covers_the_rows_of_another_node(c):
 
 
 @test
-def analyze_sees_the_rows_of_another_node(c):
-	prepare(c, "CREATE TABLE analyzed (id int)")
-	with lagging(c) as resume, c.connect(READER) as session:
-		c.execute(WRITER, "INSERT INTO analyzed VALUES (1), (2)")
-		session.send("ANALYZE analyzed")
-		sleeps(c, READER, session)
-		resume()
-		session.result()
-		equal(session.execute("SELECT relpages, reltuples FROM pg_class WHERE relname = 'analyzed'"), [("1", "2")])
-
-
-@test
 def update_finds_a_row_of_another_node(c):
 	with lagging(c) as resume, c.connect(READER) as session:
 		c.execute(WRITER, "INSERT INTO r VALUES (2, 'new')")

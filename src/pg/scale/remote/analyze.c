@@ -17,7 +17,6 @@
 
 #include "hooks.h"
 #include "placement.h"
-#include "state/applier/give_way.h"
 #include "state/commit/read_index.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
@@ -317,42 +316,6 @@ static void request_tables(const VacuumStmt *command)
 	}
 }
 
-static void await_group(NdGroupId group, int timeout_ms)
-{
-	uint64 *indexes = palloc((group + 1) * sizeof(uint64));
-	ReadIndexRequest request;
-	ReadIndexState state;
-	uint32 ends;
-
-	read_index_ask(&request, group + 1, false, bms_make_singleton((int) group));
-	while ((state = read_index_poll(&request, group + 1, indexes, &ends)) == READ_INDEX_RUNNING &&
-		   read_index_sleep(&request, ends, timeout_ms))
-		CHECK_FOR_INTERRUPTS();
-	if (state != READ_INDEX_DONE)
-		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
-						errmsg("could not confirm the state of data group %u", group)));
-	if (replicas_group_is_remote(group))
-		remote_require(group, indexes[group]);
-	else
-		wait_watermark(group, indexes[group], timeout_ms);
-	AcceptInvalidationMessages();
-}
-
-/* A bulk load through one node is often followed by ANALYZE through another. */
-static void await_commits(const VacuumStmt *command)
-{
-	Bitmapset *groups = NULL;
-	ListCell *cell;
-	int group = -1;
-
-	foreach (cell, tables_of(command))
-		if (nodedb_relid_is_distributed(lfirst_oid(cell)))
-			groups = bms_add_member(groups, (int) placement_group(lfirst_oid(cell)));
-	while ((group = bms_next_member(groups, group)) >= 0)
-		if (!replicas_group_is_remote((NdGroupId) group))
-			await_group((NdGroupId) group, nodedb_commit_timeout);
-}
-
 void remote_analyze_utility(UtilityCall *call)
 {
 	const VacuumStmt *command = (VacuumStmt *) call->pstmt->utilityStmt;
@@ -363,10 +326,6 @@ void remote_analyze_utility(UtilityCall *call)
 		utility_next(call);
 		return;
 	}
-	if (is_analyze(command) && nodedb_replicate_ddl && MyBackendType == B_BACKEND &&
-		nodedb_read_consistency > READ_BOUNDED && databases_current_is_replicated() &&
-		give_way_node_serves())
-		await_commits(command);
 	/* The list must outlive the command's transactions. */
 	if (replicas_lack_groups())
 	{
@@ -390,7 +349,23 @@ void remote_analyze_utility(UtilityCall *call)
 
 void statistics_await_group(NdGroupId group)
 {
-	await_group(group, CATCH_UP_MS);
+	uint64 *indexes = palloc((group + 1) * sizeof(uint64));
+	ReadIndexRequest request;
+	ReadIndexState state;
+	uint32 ends;
+
+	read_index_ask(&request, group + 1, false, bms_make_singleton((int) group));
+	while ((state = read_index_poll(&request, group + 1, indexes, &ends)) == READ_INDEX_RUNNING &&
+		   read_index_sleep(&request, ends, CATCH_UP_MS))
+		CHECK_FOR_INTERRUPTS();
+	if (state != READ_INDEX_DONE)
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("could not confirm the state of data group %u", group)));
+	if (replicas_group_is_remote(group))
+		remote_require(group, indexes[group]);
+	else
+		wait_watermark(group, indexes[group], CATCH_UP_MS);
+	AcceptInvalidationMessages();
 }
 
 static void await_rows(Oid relid)
