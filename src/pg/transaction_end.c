@@ -47,6 +47,7 @@ static void at_xact(XactEvent event, void *arg)
 	confined_at_xact(event);		  /* adds the keys of the names that were created */
 	gather_at_xact(event);			  /* drops the remote rows that a schema change has gathered */
 	index_concurrent_at_xact(event);  /* has a concurrent index build started */
+	index_unshared_at_xact(event);	  /* keeps the leftover of a failed build invalid */
 	shards_at_xact(event);			  /* lets the shard builder continue */
 	notify_at_xact(event);			  /* completes UNLISTEN */
 	advisory_at_xact(event);		  /* refuses advisory locks that C code has taken */

@@ -26,6 +26,7 @@ extern void drain_exit_at_xact(XactEvent event);
 extern void confined_at_xact(XactEvent event);
 extern void gather_at_xact(XactEvent event);
 extern void index_concurrent_at_xact(XactEvent event);
+extern void index_unshared_at_xact(XactEvent event);
 extern void largeobject_at_xact(XactEvent event);
 extern void local_writers_at_xact(XactEvent event);
 extern void locality_at_xact(XactEvent event);

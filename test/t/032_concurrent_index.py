@@ -650,6 +650,28 @@ def leftover_of_reindex_goes_with_the_next_exclusive_command(c):
 
 
 @test
+def leftover_of_reindex_never_becomes_valid(c):
+	make(c, "CREATE TABLE uv (id int PRIMARY KEY, v int); CREATE INDEX uv_v ON uv (v)",
+		 "CREATE MATERIALIZED VIEW uvm AS SELECT * FROM uv; CREATE INDEX uvm_v ON uvm (v)", "INSERT INTO uv VALUES (1, 1)")
+	leftovers = "uv_pkey_ccnew", "uv_v_ccnew", "uvm_v_ccnew"
+	for name in leftovers:
+		cancel_reindex(c, 3, name[:-len("_ccnew")])
+	for node, sql in ((1, "TRUNCATE uv"), (3, "TRUNCATE uv; INSERT INTO uv VALUES (1, 1)"), (3, "REINDEX TABLE uv"), (3, "VACUUM FULL uv"),
+					  (3, "CLUSTER uv USING uv_pkey"), (1, "REFRESH MATERIALIZED VIEW uvm"), (3, "REFRESH MATERIALIZED VIEW uvm"),
+					  (3, "BEGIN; SAVEPOINT s; TRUNCATE uv; ROLLBACK TO s; COMMIT")):
+		c.execute(node, sql)
+		c.wait_caught_up()
+		equal(local(c, 3, "SELECT string_agg(indexrelid::regclass::text, ' ' ORDER BY indexrelid) FROM pg_index WHERE NOT indisvalid"),
+			  " ".join(leftovers), sql)
+	for sql in "REINDEX INDEX uv_v_ccnew", "REINDEX INDEX CONCURRENTLY uv_v_ccnew":
+		fails("55006", c.execute, 3, sql)
+	for name, command in zip(leftovers, ("DROP INDEX", "DROP INDEX CONCURRENTLY", "DROP INDEX CONCURRENTLY IF EXISTS")):
+		c.execute(1, "DROP INDEX IF EXISTS " + name)
+		c.execute(3, command + " " + name)
+		nowhere(c, name)
+
+
+@test
 def parallel_builds_choose_different_names(c):
 	tables = ["long" * 15 + str(n) for n in range(4)]
 	make(c, ";".join("CREATE TABLE %s (v int)" % table for table in tables))

@@ -191,17 +191,16 @@ static bool is_exclusion(Oid index)
 	return result;
 }
 
-/* The index that the command names, unless it has an option that only this node can follow. */
-static Oid find_only_index(const ReindexStmt *stmt)
+/* False if the command has an option that only this node can follow. */
+static bool has_only_common_options(const ReindexStmt *stmt)
 {
 	ListCell *cell;
 
 	foreach (cell, stmt->params)
 		if (strcmp(lfirst_node(DefElem, cell)->defname, "concurrently") != 0 &&
 			strcmp(lfirst_node(DefElem, cell)->defname, "verbose") != 0)
-			return InvalidOid;
-	return stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
-											  : InvalidOid;
+			return false;
+	return true;
 }
 
 /* An index that is set aside needs a repair first, which must not depend on other nodes. */
@@ -223,11 +222,16 @@ static bool needs_comparison(Oid oid)
 static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 {
 	bool concurrently = is_concurrent(stmt);
-	Oid only = find_only_index(stmt);
+	Oid named = stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
+												   : InvalidOid;
+	Oid only = has_only_common_options(stmt) ? named : InvalidOid;
 	List *indexes = index_outdated_list();
 	bool is_done = false;
 	ListCell *cell;
 
+	if (index_unshared_is_unfinished(named) &&
+		object_ownercheck(RelationRelationId, named, GetUserId()))
+		index_unshared_refuse(named);
 	if (needs_comparison(only))
 		indexes = list_append_unique_oid(indexes, only);
 	foreach (cell, indexes)

@@ -4,8 +4,8 @@
  *
  * An index of a replicated table is *unshared* unless a command in the log has created or adopted
  * it. That covers concurrent builds, the two transient indexes of REINDEX CONCURRENTLY, and indexes
- * created with nodedb.replicate_ddl = off. Validity cannot identify them, because TRUNCATE and
- * rewrites make every index valid.
+ * created with nodedb.replicate_ddl = off. Validity cannot identify them, because a finished build
+ * is valid before the log adopts it.
  *
  * The mark is a normal dependency of the index on its whole table, which PostgreSQL never records.
  * A builder's index also depends on nodedb.index_builds. REINDEX CONCURRENTLY exchanges the
@@ -22,7 +22,10 @@
  * 4. An unshared index and a shared one are never attached to each other.
  * 5. A replay adopts an unshared index only if it has the origin's table and definition.
  * 6. What a failed REINDEX CONCURRENTLY has left does not outlast a schema change that locks
- *    its table exclusively. Such a command could make it valid, or drop the index that it copies.
+ *    its table exclusively. Such a command could create it again, or drop the index that it copies.
+ *    A command that only drops unshared indexes can do neither.
+ * 7. Only its own concurrent build makes an invalid unshared index valid. PostgreSQL does so whenever
+ *    it rebuilds an index, as in TRUNCATE or VACUUM FULL, and that is undone before the commit.
  */
 #include "index_unshared.h"
 
@@ -33,6 +36,7 @@
 
 #include "state/applier/stuck.h"
 #include "state/member/cluster_version.h"
+#include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/relcache_callbacks.h"
 
@@ -69,6 +73,7 @@ const char *index_unshared_adopted_definition;
 
 static List *dropped; /* Dropped *, in TopTransactionContext */
 static LocalTransactionId dropped_lxid = InvalidLocalTransactionId;
+static List *rebuilt;	/* OIDs of invalid unshared indexes, in TopTransactionContext */
 static List *hiding;	/* OIDs of the tables whose unshared indexes a replay does not see */
 static bool has_hidden; /* any index, during that replay */
 
@@ -209,6 +214,50 @@ static void mark_if_concurrent(Oid relid)
 		mark_transient(relid);
 }
 
+/* ---- keeping unfinished indexes invalid ---- */
+
+/* A partition of an index belongs to its parent, which is valid only together with it. */
+bool index_unshared_is_unfinished(Oid relid)
+{
+	return get_rel_relkind(relid) == RELKIND_INDEX && !get_rel_relispartition(relid) &&
+		   index_is_unshared(relid) &&
+		   (!get_index_isvalid(relid) || list_member_oid(rebuilt, relid));
+}
+
+void index_unshared_note_build(Relation index)
+{
+	Oid oid = RelationGetRelid(index);
+	MemoryContext caller;
+
+	if (index->rd_index->indisvalid || !ReindexIsProcessingIndex(oid) ||
+		!index_unshared_is_unfinished(oid))
+		return;
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	rebuilt = list_append_unique_oid(rebuilt, oid);
+	MemoryContextSwitchTo(caller);
+}
+
+/* The transaction may have dropped or adopted an index since, or rolled its rebuild back. */
+static void invalidate_rebuilt(void)
+{
+	ListCell *cell;
+
+	CommandCounterIncrement();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	foreach (cell, rebuilt)
+		if (index_is_unshared(lfirst_oid(cell)) && get_index_isvalid(lfirst_oid(cell)))
+			index_set_state_flags(lfirst_oid(cell), INDEX_DROP_CLEAR_VALID);
+	PopActiveSnapshot();
+	CommandCounterIncrement();
+}
+
+void index_unshared_at_xact(XactEvent event)
+{
+	if (rebuilt != NIL && (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE))
+		invalidate_rebuilt();
+	rebuilt = NIL;
+}
+
 /* ---- indexes that ALTER TABLE creates again ---- */
 
 static List *current_dropped(void)
@@ -219,7 +268,8 @@ static List *current_dropped(void)
 static void remember_dropped(Oid index)
 {
 	Dropped found = {get_rel_namespace(index), get_rel_name(index), index_unshared_is_build(index),
-					 depends_on(index, builds_table(), DEPENDENCY_NORMAL)};
+					 index_unshared_is_unfinished(index) ||
+						 depends_on(index, builds_table(), DEPENDENCY_NORMAL)};
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 
 	found.name = pstrdup(found.name);
@@ -295,7 +345,7 @@ static void drop_leftovers(void)
 	foreach (cell, unshared_dependents(builds_table(), DEPENDENCY_NORMAL))
 		if (holds_exclusively(IndexGetRelation(lfirst_oid(cell), true)))
 		{
-			drop_unshared(lfirst_oid(cell), "a failed REINDEX CONCURRENTLY has left it");
+			drop_unshared(lfirst_oid(cell), "a failed concurrent build has left it");
 			dropped = NIL;
 		}
 }
@@ -433,8 +483,18 @@ static void check_attachments(Oid index)
 			index_unshared_refuse(index);
 }
 
+/* A script that drops the leftovers of a table one by one must still find the later ones. */
+static bool has_dropped_only_unshared(const Node *stmt)
+{
+	const DropStmt *drop = (const DropStmt *) stmt;
+
+	return IsA(stmt, DropStmt) && drop->removeType == OBJECT_INDEX &&
+		   list_length(drop->objects) == list_length(current_dropped());
+}
+
 void index_unshared_finish(DdlCommand *c)
 {
+	const bool keeps_leftovers = has_dropped_only_unshared(c->stmt);
 	ListCell *cell;
 	ListCell *index;
 
@@ -448,7 +508,8 @@ void index_unshared_finish(DdlCommand *c)
 		if (object->classId == RelationRelationId && index_is_unshared(object->objectId))
 			c->created = foreach_delete_current(c->created, cell);
 	}
-	drop_leftovers();
+	if (!keeps_leftovers)
+		drop_leftovers();
 	if (!IsA(c->stmt, IndexStmt) && !IsA(c->stmt, AlterTableStmt))
 		return;
 	foreach (cell, c->relations)

@@ -7,6 +7,7 @@
 #include "ddl_internal.h"
 
 #include "catalog/objectaccess.h"
+#include "utils/relcache.h"
 
 /* Whether the relation is an index of a replicated table that the log has not created. */
 extern bool index_is_unshared(Oid relid);
@@ -14,6 +15,8 @@ extern bool index_is_unshared(Oid relid);
 extern bool index_unshared_is_build(Oid relid);
 /* The OIDs of the latter. */
 extern List *index_unshared_builds(void);
+/* Whether it is an unshared index whose concurrent build is running or has failed. */
+extern bool index_unshared_is_unfinished(Oid relid);
 /* Raise 55006 if the relation is an unshared index. */
 extern void index_unshared_refuse(Oid relid);
 /* Drop all unshared indexes of a locked table that a replayed command is about to shard. */
@@ -23,6 +26,8 @@ extern void index_unshared_unmark(Oid index);
 
 /* Called for each access to a whole relation. */
 extern void index_unshared_object_access(ObjectAccessType access, Oid relid);
+/* Called whenever an index of a replicated table is built. */
+extern void index_unshared_note_build(Relation index);
 /* At the origin, before and after a replicated command. */
 extern void index_unshared_begin(DdlCommand *c);
 extern void index_unshared_finish(DdlCommand *c);

@@ -14,6 +14,7 @@
 #include "state/replica/cluster_snapshot.h"
 
 #include "ddl/index_digest.h"
+#include "ddl/index_unshared.h"
 #include "state/replica/held_rows.h"
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
@@ -73,7 +74,10 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 	bool		is_watched;
 
 	if (is_build && !IsParallelWorker())
+	{
 		index_digest_note_build(index_rel);
+		index_unshared_note_build(index_rel);
+	}
 	if (has_no_rows_here(table_rel) || (scan != NULL && remote_owns_scan(scan)))
 	{
 		if (scan != NULL)
