@@ -98,6 +98,7 @@
 #include "parser/parse_utilcmd.h"
 #include "pgstat.h"
 #include "storage/lmgr.h"
+#include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/array.h"
@@ -119,6 +120,14 @@
 #define LZ4_COMMENT "\n-- default_toast_compression = lz4"
 #define REBUILD_PREFIX "REINDEX INDEX CONCURRENTLY "
 
+/* The state of an index's name, which lasts across the attempts of one command. */
+typedef enum Naming
+{
+	NAME_GIVEN,	   /* the command has it */
+	NAME_OPEN,	   /* each attempt chooses one */
+	NAME_ANNOUNCED /* an attempt has put it into nodedb.index_builds, and later ones keep it */
+} Naming;
+
 /* An index that is being made; strings live until the end of the command. */
 typedef struct Build
 {
@@ -134,8 +143,7 @@ typedef struct Build
 	/* of the session */
 	Oid relid; /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
-	bool may_change_name;		 /* the command gives no name, and none has been announced */
-	bool follows_rename;		 /* this command has discarded a build of the same index */
+	Naming naming;
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
 	char *definition;			 /* of a part, once it is adopted */
 	char *replayed;				 /* the same, as this session's settings read it */
@@ -327,7 +335,7 @@ static void announce(void *arg)
 				  ARGUMENT_TEXT(session_name(MyProcPid)), ARGUMENT_TEXT(b->role));
 
 	/* An absent node has kept its row. What it has built is the same index, so it may keep that too. */
-	if (b->follows_rename)
+	if (b->naming == NAME_ANNOUNCED)
 		internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND "
 					 "session = $6 AND state = 'unwanted'",
 					 arguments);
@@ -884,17 +892,18 @@ static bool has_met_rename(Build *b, const ErrorData *error)
 /* Step 1, which commits. Returns false if another session has taken the chosen name meanwhile. */
 static bool try_to_announce(Build *b)
 {
-	if (!b->may_change_name)
+	if (b->naming != NAME_OPEN)
 	{
 		session_internal(announce_parts, b);
 		commit();
+		b->naming = NAME_ANNOUNCED;
 		return true;
 	}
 	commit(); /* the portal's own transaction must not be aborted */
 	PG_TRY();
 	{
 		in_own_transaction(announce_parts, b);
-		b->may_change_name = false;
+		b->naming = NAME_ANNOUNCED;
 	}
 	PG_CATCH();
 	{
@@ -904,7 +913,7 @@ static bool try_to_announce(Build *b)
 		AbortCurrentTransaction();
 	}
 	PG_END_TRY();
-	return !b->may_change_name;
+	return b->naming == NAME_ANNOUNCED;
 }
 
 /*
@@ -989,12 +998,12 @@ static bool run_build(Build *b)
 	return !must_restart;
 }
 
-/* Returns false if the build must begin again. The statement keeps a name that was announced. */
+/* Returns false if the build must begin again. */
 static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text,
-									  bool calls_user_code, bool is_restart)
+									  bool calls_user_code, Naming *naming)
 {
 	Oid schema = get_rel_namespace(relid);
-	Build b = {.context = CurrentMemoryContext, .relid = relid};
+	Build b = {.context = CurrentMemoryContext, .relid = relid, .naming = *naming};
 	bool is_done;
 
 	b.schema = get_namespace_name(schema);
@@ -1002,9 +1011,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	if (b.table == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
 						errmsg("relation \"%s\" does not exist", analyzed->relation->relname)));
-	b.may_change_name = analyzed->idxname == NULL;
-	b.follows_rename = is_restart && !b.may_change_name;
-	if (b.may_change_name)
+	if (b.naming == NAME_OPEN)
 		analyzed->idxname = choose_name(analyzed, b.table, schema, "idx");
 	b.name = analyzed->idxname;
 	b.text = ddl_index_command(relid, analyzed, b.name, text);
@@ -1013,7 +1020,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	b.unique = analyzed->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
-	if (!b.may_change_name && OidIsValid(get_relname_relid(b.name, schema)))
+	if (b.naming != NAME_OPEN && OidIsValid(get_relname_relid(b.name, schema)))
 	{
 		session_internal(refuse_if_being_removed, &b);
 		ereport(analyzed->if_not_exists ? NOTICE : ERROR,
@@ -1025,8 +1032,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	describe_settings(&b, expressions_of(analyzed) != NIL, calls_user_code);
 	list_parts(&b, relid, analyzed);
 	is_done = run_build(&b);
-	if (b.may_change_name)
-		analyzed->idxname = NULL;
+	*naming = b.naming;
 	return is_done;
 }
 
@@ -1035,6 +1041,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	MemoryContext context =
 		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
 	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
+	Naming naming = stmt->idxname != NULL ? NAME_GIVEN : NAME_OPEN;
 	IndexStmt *analyzed;
 	bool calls_user_code;
 
@@ -1046,16 +1053,12 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	/* This raises PostgreSQL's own errors before any node has begun. */
 	analyzed = transformIndexStmt(relid, copyObject(stmt), text);
 	calls_user_code = session_settings_creates_user_index(stmt);
-	for (bool is_done = build_under_current_names(relid, analyzed, text, calls_user_code, false);
-		 !is_done;)
+	while (!build_under_current_names(relid, analyzed, text, calls_user_code, &naming))
 	{
-		PushActiveSnapshot(GetTransactionSnapshot());
+		EnsurePortalSnapshotExists();
 		session_before_utility();
 		LockRelationOid(relid, AccessShareLock);
 		MemoryContextSwitchTo(context);
-		is_done = build_under_current_names(relid, analyzed, text, calls_user_code, true);
-		if (ActiveSnapshotSet())
-			PopActiveSnapshot();
 	}
 	MemoryContextSwitchTo(CurTransactionContext);
 }
