@@ -5,7 +5,8 @@ from pathlib import Path
 
 from harness import equal, fails, fixture, long_test, main, poll, setup, test
 import pq
-from scenario import SECONDS, Session, local, make, wait_until_blocked
+from scenario import (SECONDS, Session, local, make, release, stop_applier, stopped,
+                      wait_until_blocked)
 
 setup(nodes=3, scope="server", init_options="data_groups => 2",
       conf=["nodedb.default_data_group = 2"])
@@ -219,6 +220,49 @@ def locks_of_a_killed_node_pass_on(c):
         assert time.monotonic() - began < 7
     c.start(3)
     c.wait_ready()
+
+
+def has_privilege(c, node, table, privilege):
+    return local(c, node, "SELECT has_table_privilege('guest', $1, $2)", table, privilege) == "t"
+
+
+@test
+def a_node_prepares_on_its_own_change_whose_client_still_waits(c):
+    make(c, "CREATE TABLE shared (id int)")
+    c.execute(2, "GRANT SELECT ON shared TO guest")
+    c.execute(2, "ALTER TABLE shared ALTER id SET STATISTICS 5")  # node 1 has cached the row
+    check = "SELECT has_table_privilege('guest', 'shared', 'INSERT')"
+    with Session(c, 1, "SET nodedb.schema_wait = '60s'") as first, Session(c, 1) as reader, \
+            Session(c, 2) as second:
+        equal(reader.value(check), "f")
+        stop_applier(c, 3, "bulk-commit")
+        try:
+            first.start("GRANT INSERT ON shared TO guest")
+            stopped(c, 3, "bulk-commit")
+            poll("the grant", lambda: all(has_privilege(c, i, "shared", "INSERT") for i in (1, 2)),
+                 SECONDS)
+            seen = reader.value(check)
+            second.start("REVOKE SELECT ON shared FROM guest")
+            poll("the preparation on node 1", lambda: not second.busy() or local(
+                c, 1, "SELECT 1 FROM pg_stat_activity WHERE backend_xid IS NOT NULL"
+                " AND query = 'preparing a schema change of node 2'"), SECONDS)
+        finally:
+            stop_applier(c, 3, "")
+            release(c, 3, "bulk-commit")
+        equal((seen, first.end(), second.end()), ("t", "ok", "ok"))
+
+
+@long_test
+def a_late_replay_follows_the_nodes_own_earlier_change(c):
+    make(c, "CREATE SCHEMA late")
+    with Session(c, 1, "SET nodedb.stop_at = 'before-turn'") as first:
+        first.start("CREATE TABLE late.new (id int)")
+        stopped(c, 1, "before-turn", first.pid)
+        c.execute(2, "GRANT SELECT ON ALL TABLES IN SCHEMA late TO guest")  # without node 1
+        release(c, 1, "before-turn")
+        equal(first.end(), "ok")
+    c.wait_caught_up()
+    equal([has_privilege(c, i, "late.new", "SELECT") for i in c], [True] * 3)
 
 
 main()

@@ -26,6 +26,7 @@
 #include "nodes/makefuncs.h"
 #include "state/commit/notifications.h"
 #include "storage/lmgr.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -408,6 +409,22 @@ static void read_place(ApplyTable *table, NdReader *r)
 		ItemPointerSet(&table->place, (BlockNumber) block, (OffsetNumber) offset);
 }
 
+/*
+ * The applier may begin while local backends have earlier tickets. Their locks make a row change wait,
+ * but a command such as GRANT ... ON ALL TABLES would simply miss the objects that they create.
+ */
+static void await_earlier_catalog_changes(void)
+{
+	if (!apply_can_ask_alone || apply_prepares || apply_alone)
+		return;
+	if (pg_atomic_read_u64(&nodedb_shared->turn) <
+		pg_atomic_read_u64(&nodedb_shared->applier_ticket))
+		apply_ask_alone();
+	pg_read_barrier();
+	AcceptInvalidationMessages();
+	InvalidateCatalogSnapshot();
+}
+
 static void run_utility(ApplyBody *a, NdReader *r)
 {
 	int level;
@@ -419,6 +436,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	show(a, NULL);
 	close_tables(a->open, false);
 	PopActiveSnapshot();
+	await_earlier_catalog_changes();
 	level = apply_path_begin(); /* a command brings its own */
 	visits_before_schema_change();
 	held_rows_begin_schema_change();

@@ -14,6 +14,7 @@
  * 4. A commit that carries a ticket never waits for a standby, and not for its WAL either, unless it also wrote local tables.
  * 5. A transaction is proposed again only after a verdict in the log, under a new id and with a new base.
  * 6. A ticket has only the parts whose groups are ready here. Without such a part there is no ticket and no ledger row, and the backend commits at the verdict (commit_remote.c).
+ * 7. A commit's catalog invalidations are sent before the turnstile and the watermarks move.
  */
 #include "commit_internal.h"
 #include "commit_chunks.h"
@@ -55,6 +56,7 @@
 #include "capture/writeset_internal.h"
 #include "locks/acquire.h"
 #include "locks/waiting.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/wait_event.h"
 
@@ -1195,6 +1197,11 @@ commit_done(void)
 		NodedbSlot *slot = nodedb_my_slot();
 
 		STOP_EVENT("before-advance");
+		/*
+		 * Invariant 7. PostgreSQL would send them only after this callback, which may wait for other nodes. A command such as GRANT has no
+		 * lock that keeps other processes from using their outdated caches meanwhile. PostgreSQL's own call then finds nothing to send.
+		 */
+		AtEOXact_Inval(true);
 		tx.outcome_open = false;
 		pg_atomic_fetch_add_u64(&nodedb_shared->commits_local, 1);
 		if (tx.ticket != 0)
