@@ -27,6 +27,7 @@ typedef enum CallCommand
 	CALL_SESSIONS = 1, /* translated for release 0.6 */
 	CALL_ANALYZE = 2,
 	CALL_DATABASE_BUILDER = 3,
+	CALL_SIZE_NOTES = 4,
 	CALL_COMMANDS
 } CallCommand;
 

@@ -59,6 +59,7 @@
 #include "state/replica/replicas.h"
 #include "state/replica/cluster_snapshot_internal.h"
 #include "state/replica/routes.h"
+#include "state/replica/size_notes.h"
 #include "session/local_writers.h"
 #include "state/replica/snapshot_history.h"
 #include "state/commit/request_buffer.h"
@@ -88,6 +89,7 @@ static const ShmemModule modules[] = {
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{local_writers_shmem_size, local_writers_shmem_init},
 	{routes_shmem_size, routes_shmem_init},
+	{size_notes_shmem_size, size_notes_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
 	{move_shmem_size, move_shmem_init},
 	{remote_counters_shmem_size, remote_counters_shmem_init},

@@ -367,6 +367,83 @@ def batches_of_pages_stay_on_one_node(c):
     fails("42501", c.execute, 1, "SET LOCAL ROLE pg_monitor; SELECT nodedb.reset_ctids('item')")
 
 
+SIZE = "SELECT pg_relation_size('paged') / 8192"
+RELPAGES = "SELECT relpages FROM pg_class WHERE relname = 'paged'"
+BATCH = "SELECT id FROM paged WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
+
+
+def create_uneven_table(c):
+    """The copy on node 2 begins with pages of dead rows."""
+    make(c, "DROP TABLE IF EXISTS paged",
+         "CREATE TABLE paged (id int, pad text) WITH (autovacuum_enabled = off)",
+         "SELECT nodedb.place_table('paged', 2)")
+    fill = "INSERT INTO paged SELECT generate_series(1, 40), repeat('x', 900)"
+    with c.connect(2) as session:
+        session.execute(f"BEGIN; {fill}; ROLLBACK; {fill}")
+    c.wait_caught_up()
+
+
+def count_by_pages(session, pages):
+    return sum(len(session.execute(BATCH % (page, page + 1))) for page in range(int(pages)))
+
+
+@test
+def a_loop_over_pages_finds_every_row_or_fails(c):
+    prepare(c)
+    create_uneven_table(c)
+    with c.connect(2) as session:
+        pages = c.value(1, SIZE)
+        fails("55000", count_by_pages, session, pages)
+        for batch in ("ctid BETWEEN '(0,1)' AND '(0,200)'", "(ctid::text::point)[0] = 0",
+                      "ctid IN (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 9) i)"):
+            fails("55000", session.execute, "SELECT FROM paged WHERE " + batch)
+        tid = session.value("SELECT ctid FROM paged WHERE id = 1")
+        equal(session.value(f"SELECT id FROM paged WHERE ctid = '{tid}'"), "1")
+        # The session's own size lasts for one loop, whatever other sessions measure.
+        for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
+            pages = session.value(own)
+            c.execute(1, SIZE)
+            equal(count_by_pages(session, pages), 40)
+            fails("55000", session.execute, BATCH % (0, 1))
+        c.execute(3, "SELECT nodedb.reset_ctids('paged')")
+        c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
+        equal(count_by_pages(session, pages), 40)
+        if c.value(HERE, SIZE) == pages:
+            equal(count_by_pages(session, pages), 40)
+        else:
+            fails("55000", session.execute, BATCH % (0, 1))
+        c.pause(HERE)
+        try:
+            equal(count_by_pages(session, pages), 40)
+        finally:
+            c.resume(HERE)
+
+
+@test
+def a_sufficient_size_from_another_node_outlasts_growth(c):
+    prepare(c)
+    create_uneven_table(c)
+    pages = c.value(2, SIZE)
+    with c.connect(1) as session:
+        equal(count_by_pages(session, pages), 40)
+        session.execute("INSERT INTO paged SELECT -id, pad FROM paged, generate_series(1, 3)")
+        count_by_pages(session, pages)
+
+
+@test
+def relpages_from_another_node_is_refused(c):
+    prepare(c)
+    for node, command in (1, "VACUUM paged"), (2, "ANALYZE paged"):
+        create_uneven_table(c)
+        c.execute(node, command)
+        poll("relpages", lambda: c.value(1, RELPAGES) != "0")
+        with c.connect(2) as session:
+            fails("55000", count_by_pages, session, c.value(1, RELPAGES))
+            session.execute("ANALYZE paged")
+            pages = session.value(RELPAGES)
+            equal(count_by_pages(session, pages), 40)
+
+
 @test
 def a_change_by_tuple_id_spares_the_identical_rows(c):
     prepare(c)

@@ -6,6 +6,7 @@
 #include "activity/local.h"
 #include "state/commit/sequence_holder.h"
 #include "state/replica/analyze_requests.h"
+#include "state/replica/size_notes.h"
 #include "state/worker/database_builders.h"
 
 const CallDefinition call_commands[CALL_COMMANDS] = {
@@ -13,4 +14,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SESSIONS] = {SERVED_BY_WORKER, backends_serve},
 	[CALL_ANALYZE] = {SERVED_BY_WORKER, analyze_requests_serve},
 	[CALL_DATABASE_BUILDER] = {SERVED_BY_RAFT_WORKER, database_builders_serve},
+	[CALL_SIZE_NOTES] = {SERVED_BY_RAFT_WORKER, size_notes_serve},
 };

@@ -20,6 +20,7 @@
 #include "scale/remote/sizes.h"
 #include "session/read.h"
 #include "session/read_partial.h"
+#include "session/tid_pages.h"
 #include "state/replica/replicas.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
@@ -173,7 +174,7 @@ static void await_local_commits(Oid relid)
 		read_await_group(group);
 }
 
-static int64 measure_relation(Oid relid, SizeQuestion question)
+static int64 find_size(Oid relid, SizeQuestion question)
 {
 	Location measured = {0};
 	int64 bytes = SIZE_MISSING;
@@ -200,6 +201,17 @@ static int64 measure_relation(Oid relid, SizeQuestion question)
 		measured = location;
 	}
 	return SIZE_MISSING;
+}
+
+/* The client may derive the bound of a loop over pages from the size. */
+static int64 measure_relation(Oid relid, SizeQuestion question)
+{
+	int64 bytes = find_size(relid, question);
+
+	if (bytes != SIZE_MISSING && question.function != SIZE_OF_INDEXES &&
+		question.fork == MAIN_FORKNUM)
+		tid_pages_measured(relid, bytes / BLCKSZ, question.function == SIZE_OF_FORK);
+	return bytes;
 }
 
 static Datum answer_call(FunctionCallInfo fcinfo, SizeFunction function, ForkNumber fork)

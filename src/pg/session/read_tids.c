@@ -12,11 +12,13 @@
  *    includes page bounds such as (100,0), and values that are not known at its start.
  * 3. The shards of a table have the same ctids. A statement that reads several of them must name
  *    tableoid too, and so be written for partitions, or else be known to be safe (tid_flow.h).
+ * 4. A batch by page range must not belong to a loop that ends too early (tid_pages.h).
  */
 #include "read_internal.h"
 
 #include "tid_flow.h"
 #include "tid_marks.h"
+#include "tid_pages.h"
 #include "tid_seen.h"
 
 #include "placement.h"
@@ -25,6 +27,7 @@
 #include "state/worker/workers.h"
 #include "util/catalog_scan.h"
 #include "util/hash_partitions.h"
+#include "util/rights.h"
 
 #include "access/sysattr.h"
 #include "access/table.h"
@@ -82,6 +85,20 @@ static List *list_named_roots(const PlannedStmt *plan)
 			roots = list_append_unique_oid(roots, root_of(table->relid));
 	}
 	return roots;
+}
+
+static bool names_relpages(const PlannedStmt *plan)
+{
+	ListCell *cell;
+
+	foreach (cell, pg_plan_rights(plan))
+	{
+		const pg_wanted_rights *table = lfirst(cell);
+
+		if (table->relid == RelationRelationId && names_column(table, Anum_pg_class_relpages))
+			return true;
+	}
+	return false;
 }
 
 static void add_table(TidUse *use, Oid relid)
@@ -250,6 +267,20 @@ static bool is_checked(void)
 	return remote_tables_empty == 0 && worker_own_kind() == WORKER_NONE;
 }
 
+/* Like a size, max(ctid) gives a loop a bound that is right for this copy. */
+static void note_last_pages(const TidUse *use)
+{
+	const ListCell *cell;
+
+	foreach (cell, use->tables)
+	{
+		Relation table = table_open(lfirst_oid(cell), NoLock);
+
+		tid_pages_measured(lfirst_oid(cell), RelationGetNumberOfBlocks(table), true);
+		table_close(table, NoLock);
+	}
+}
+
 static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
@@ -259,6 +290,8 @@ static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 	if (use->tables == NIL)
 		return;
 	tid_marks_set(use->tables);
+	if (flow->finds_last && !flow->may_be_batch && !use->has_remote_table)
+		note_last_pages(use);
 	tid_seen_watch(query, use->roots, use->has_remote_table, flow->prints);
 }
 
@@ -268,13 +301,19 @@ void read_tids_started(QueryDesc *query)
 	TidUse use = {.range_table = plan->rtable, .named_roots = list_named_roots(plan)};
 	TidFlow flow;
 
+	if (names_relpages(plan) && !rights_are_nodedbs())
+		tid_pages_estimated();
 	if (use.named_roots == NIL || !is_checked())
 		return;
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
 	check_shards(&use, plan, flow.is_safe_across_shards);
 	if (use.tables != NIL && !brings_only_own_tids(&use, &flow, query->snapshot))
+	{
 		tid_marks_claim(use.tables);
+		if (flow.may_be_batch)
+			tid_pages_check(use.tables, flow.known);
+	}
 	if (flow.shows)
 		watch_shown_tids(&use, &flow, query);
 }

@@ -35,6 +35,8 @@
 #define FLOW_RETURNS 4	/* it returns or stores a tuple ID unchanged; FLOW_SHOWS is any other way */
 #define FLOW_COMPARES 8 /* it may take a ctid for the identity of a row */
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
+#define FLOW_UPPER_BOUND 32
+#define FLOW_FINDS_LAST 64
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
 
 typedef struct Examination
@@ -174,6 +176,19 @@ static bool comes_from_subquery(const Node *node)
 		   (IsA(node, Param) && ((const Param *) node)->paramkind != PARAM_EXTERN);
 }
 
+/* Whether the expression tests that a row's tuple ID is below some value. */
+static bool is_upper_bound(const Node *node)
+{
+	const OpExpr *test = (const OpExpr *) node;
+
+	if (!IsA(node, OpExpr))
+		return IsA(node, RowCompareExpr);
+	if (test->opno == TIDLessOperator || test->opno == TIDLessEqOperator)
+		return depends_on_rows(linitial(test->args), NULL);
+	return (test->opno == TIDGreaterOperator || test->opno == TIDGreaterEqOperator) &&
+		   depends_on_rows(lsecond(test->args), NULL);
+}
+
 static void examine_value(Node *node, Examination *exam)
 {
 	bool takes_tid = expression_tree_walker(node, is_tid_argument, NULL);
@@ -184,6 +199,10 @@ static void examine_value(Node *node, Examination *exam)
 		note_conversion(exam);
 	if (takes_tid && (is_opaque || !only_passes_tids(node, exam)))
 		exam->flags |= FLOW_COMPARES;
+	if (takes_tid && is_upper_bound(node))
+		exam->flags |= FLOW_UPPER_BOUND;
+	if (IsA(node, Aggref) && ((Aggref *) node)->aggfnoid == F_MAX_TID)
+		exam->flags |= FLOW_FINDS_LAST;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -443,7 +462,9 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
 					.prints = (flags & FLOW_SHOWS) != 0,
-					.converts = (flags & FLOW_CONVERTS) != 0};
+					.converts = (flags & FLOW_CONVERTS) != 0,
+					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0,
+					.finds_last = (flags & FLOW_FINDS_LAST) != 0};
 	const ListCell *cell;
 
 	flow.is_safe_across_shards =
@@ -454,10 +475,13 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	{
 		if (IsA(lfirst(cell), List))
 			flow.temporary_columns = list_concat(flow.temporary_columns, lfirst(cell));
-		else
-			flow.brings_unknown |=
-				!add_input(&flow, lfirst(cell), parameters) &&
-				!add_input(&flow, estimate_input(lfirst(cell), parameters), parameters);
+		else if (!add_input(&flow, lfirst(cell), parameters) &&
+				 !add_input(&flow, estimate_input(lfirst(cell), parameters), parameters))
+		{
+			flow.brings_unknown = true;
+			/* Before TID range scans, a batch generated all tuple IDs of its pages. */
+			flow.may_be_batch |= !IsA(lfirst(cell), Var) && depends_on_rows(lfirst(cell), NULL);
+		}
 	}
 	return flow;
 }

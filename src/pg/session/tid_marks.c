@@ -4,6 +4,7 @@
 #include "tid_marks.h"
 
 #include "read.h"
+#include "tid_pages.h"
 
 #include "internal.h"
 #include "placement.h"
@@ -322,5 +323,6 @@ Datum nodedb_reset_ctids(PG_FUNCTION_ARGS)
 		if (tid_marks_apply_to(lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
 	run_worker(run_deletion, relids);
+	tid_pages_reset(relids);
 	PG_RETURN_VOID();
 }

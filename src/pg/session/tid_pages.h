@@ -1,0 +1,37 @@
+/*
+ * tid_pages.h: refuses a batch by page range if its loop may end before this node's last page.
+ *
+ * A client can read a table's page count on one node and run all batches on another, whose copy has
+ * more pages. Each node notes the counts that it gives out (state/replica/size_notes.h), and the node
+ * that runs a batch asks the others for those that the same role has got.
+ *
+ * Invariants:
+ * 1. A batch is refused if another node has given the role a count that is below this copy's, unless
+ *    the role has measured the table on this node since then.
+ * 2. A count that once covered this copy stays sufficient, because later pages have only row versions
+ *    that a loop on one server would miss too.
+ * 3. A session that has measured the table itself asks no node until its loop ends, which is when its
+ *    bound decreases or it pauses. A pool may then have given the session to another client.
+ * 4. A node that does not answer promptly is left out. Measuring a table sends no message.
+ */
+#ifndef NODEDB_SESSION_TID_PAGES_H
+#define NODEDB_SESSION_TID_PAGES_H
+
+#include "postgres.h"
+
+#include "nodes/pg_list.h"
+#include "storage/block.h"
+
+/*
+ * Note that the client has got a size of the relation. Unless `is_exact`, the size includes other
+ * files than the main fork.
+ */
+extern void tid_pages_measured(Oid relid, uint64 pages, bool is_exact);
+/* Note that the client reads pg_class.relpages. */
+extern void tid_pages_estimated(void);
+/* Raise 55000 by invariant 1. The tables are local and locked. `tids` has the known bounds. */
+extern void tid_pages_check(const List *relids, const List *tids);
+/* Make all nodes disregard the counts that they have given out for these tables. */
+extern void tid_pages_reset(const List *relids);
+
+#endif
