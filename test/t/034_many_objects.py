@@ -4,8 +4,12 @@
 A role also cannot block other sessions with commands on tables that it has no privileges on, even
 if its transaction stays open. NODEDB_LONG=1 uses ten thousand tables.
 """
-from harness import LONG, equal, fails, long_test, main, setup, test
-from scenario import SECONDS, Session, local, make, overtake
+import contextlib
+import os
+import signal
+
+from harness import LONG, equal, fails, long_test, main, poll, setup, test
+from scenario import SECONDS, Session, local, make, overtake, release, stop_applier, stopped
 
 MANY = 10000 if LONG else 1000      # more keys than a slot of shared memory has room for
 setup(nodes=3, conf=["max_locks_per_transaction = %d" % (1000 if LONG else 64)])
@@ -130,6 +134,80 @@ def full_lock_table_does_not_stop_the_applier(c):
         overtake(c, 1, "TRUNCATE t; INSERT INTO t VALUES (1)")
         c.wait_caught_up()
     equal(c.value(3, "SELECT count(*) FROM t"), "1")
+
+
+def fill_lock_table(session, first=1, last=10000000, function="pg_advisory_lock"):
+    """Take the locks of this range until there is no room, and leave the transaction usable."""
+    session.execute("SET nodedb.advisory_locks = local")
+    session.execute("DO $$ BEGIN FOR i IN %d..%d LOOP BEGIN PERFORM %s(i); EXCEPTION"
+                    " WHEN out_of_memory THEN EXIT; END; END LOOP; END $$"
+                    % (first, last, function))
+
+
+def wait_for_row(observer, table):
+    """On one server too, a full lock table refuses logins, so the observer is connected already."""
+    observer.execute("SET nodedb.read_consistency = local")
+
+    def has_row():
+        return observer.execute("SELECT FROM %s" % table)
+    poll("the row of %s" % table, has_row, SECONDS)
+
+
+@long_test
+def applier_that_cannot_connect_gets_room(c):
+    c.execute(1, "CREATE DATABASE other")
+    with c.connect(1, database="other") as writer:
+        writer.execute("CREATE TABLE t (id int)")
+        c.wait_caught_up()
+        with c.connect(3, database="other") as observer, Session(c, 3) as session:
+            appliers = ("FROM pg_stat_activity"
+                        " WHERE datname = 'other' AND backend_type = 'nodedb applier'")
+            poll("the applier to exit", lambda: not observer.execute(
+                "SELECT pg_terminate_backend(pid) " + appliers))
+            fill_lock_table(session)
+            writer.execute("INSERT INTO t VALUES (1)")
+            wait_for_row(observer, "t")
+    c.execute(1, "DROP DATABASE other")
+
+
+@long_test
+def several_sessions_fill_the_lock_table(c):
+    make(c, "CREATE TABLE crowded (id int)")
+    with contextlib.ExitStack() as stack:
+        observer, *sessions = [stack.enter_context(Session(c, 3)) for _ in range(5)]
+        fill_lock_table(sessions[0])
+        quarter = 1 + int(sessions[0].execute(
+            "SELECT count(*) / 4 FROM pg_lock_status() WHERE locktype = 'advisory'")[0][0])
+        sessions[0].execute("SELECT pg_advisory_unlock_all()")
+        for i, session in enumerate(sessions):
+            fill_lock_table(session, i * quarter + 1, (i + 1) * quarter)
+        overtake(c, 1, "INSERT INTO crowded VALUES (1)")
+        wait_for_row(observer, "crowded")
+
+
+@long_test
+def later_commit_that_fills_the_lock_table_gives_way(c):
+    make(c, "CREATE TABLE earlier (id int)", "CREATE TABLE later (id int)")
+    with Session(c, 3) as observer, Session(c, 3) as session:
+        session.execute("SET nodedb.commit_timeout = '10min'; BEGIN; INSERT INTO later VALUES (1)")
+        stop_applier(c, 3, "apply-read")
+        overtake(c, 1, "INSERT INTO earlier VALUES (1)")
+        applier = stopped(c, 3, "apply-read")
+        c.execute(3, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
+        c.execute(3, "SELECT pg_reload_conf()", consistency="local")
+        guard = local(c, 3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb guard'")
+        os.kill(applier, signal.SIGSTOP)
+        os.kill(int(guard), signal.SIGSTOP)     # it would cancel the session before its COMMIT
+        try:
+            release(c, 3, "apply-read")
+            fill_lock_table(session, function="pg_advisory_xact_lock")
+            session.start("COMMIT")
+            poll("the commit", lambda: c.execute(1, "SELECT FROM later"))
+        finally:
+            os.kill(applier, signal.SIGCONT)
+            os.kill(int(guard), signal.SIGCONT)
+        wait_for_row(observer, "later")
+        equal(session.end(), "40003")
 
 
 main()

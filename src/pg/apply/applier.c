@@ -457,8 +457,8 @@ static Failure classify(const ErrorData *edata)
 
 static bool lock_table_is_full(const ErrorData *edata)
 {
-	return edata->sqlerrcode == ERRCODE_OUT_OF_MEMORY && edata->funcname != NULL &&
-		   strcmp(edata->funcname, "LockAcquireExtended") == 0;
+	return edata->sqlerrcode == ERRCODE_OUT_OF_MEMORY && edata->filename != NULL &&
+		   strcmp(edata->filename, "lock.c") == 0;
 }
 
 /* How often the current ticket has failed, since when, and whether batches are limited to one. */

@@ -21,6 +21,7 @@
 #include "bulk_yield.h"
 #include "kick.h"
 #include "lending.h"
+#include "lock_space.h"
 #include "maintenance.h"
 #include "vacuum_pacer.h"
 #include "walwriter.h"
@@ -446,6 +447,7 @@ nodedb_guard_main(Oid database, MemoryContext context)
 		follow_durability();
 		walwriter_mind();
 		bulk_yield_watch();
+		lock_space_watch();
 		if (give_way_watch())
 			attentive = ATTENTIVE_POLLS;
 		idle_ms = vacuum_pacer_watch(wait_graph_serve(IDLE_MS));

@@ -12,5 +12,7 @@
  * increase.
  */
 extern void lock_space_make(void);
+/* The guard calls this in each iteration. It does the same if a ticket waits and the table is full. */
+extern void lock_space_watch(void);
 
 #endif
