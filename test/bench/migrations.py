@@ -155,6 +155,8 @@ def report_pauses(systems: list[System], options: argparse.Namespace) -> None:
                                   for system in systems))
     print("|---|" + "---|---|" * len(systems))
     for title, command in COMMANDS:
+        if title not in options.commands:
+            continue
         cells = " | ".join(measure_pause(system, title, command) for system in systems)
         print(f"| {title} | {cells} |", flush=True)
 
@@ -259,6 +261,9 @@ def main() -> None:
     parser.add_argument("--tables", type=int, default=1000, help="how many one command drops")
     parser.add_argument("--statements", type=int, default=600, help="the size of the schema")
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS))
+    titles = [title for title, _ in COMMANDS]
+    parser.add_argument("--commands", nargs="+", choices=titles, default=titles, metavar="TITLE",
+                        help="the commands of `pauses`: " + ", ".join(titles))
     options = parser.parse_args()
     conf = [f"max_locks_per_transaction = {64 + options.tables // 10}"]
     with make_cluster(options.layout, conf) as c, plain.server(c, conf) as server:
