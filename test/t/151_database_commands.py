@@ -447,31 +447,59 @@ def owner_can_be_dropped_before_the_cleanup(c):
     equal([c.value(i, rows, oid) for i in c], ["0"] * 3)
 
 
-@long_test
-def move_gives_way_to_a_later_session_of_another_node(c):
+@contextlib.contextmanager
+def moving(c):
+    """Within the block, node 1 is moving the database "moving". It is dropped afterwards."""
     run(c, 1, "CREATE DATABASE moving")
     run(c, 1, "CREATE TABLE t (id int)", database="moving")
     run(c, 1, HERE_ONLY, "SET allow_in_place_tablespaces = on", "CREATE TABLESPACE far LOCATION ''")
     checkpointer = int(c.value(
         1, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
-    with Session(c, 1) as session:
+    with Session(c, 1) as session, concurrent.futures.ThreadPoolExecutor() as pool:
         os.kill(checkpointer, signal.SIGSTOP)
         try:
             session.start("ALTER DATABASE moving SET TABLESPACE far")
             poll("the move to begin", lambda: c.execute(
                 1, "SELECT 1 FROM pg_stat_activity WHERE wait_event ~ '^Checkpoint(Start|Done)'"))
-            run(c, 2, "INSERT INTO t VALUES (1)", database="moving")
+            write = pool.submit(run, c, 2, "INSERT INTO t VALUES (1)", database="moving")
+            poll("the login to wait", lambda: login_waits(c, 2), 10)
             run(c, 1, "SET statement_timeout = '4s'", "SELECT FROM nodedb.sequences")
-            equal(session.end(), "55006")
+            yield session, write
         finally:
             os.kill(checkpointer, signal.SIGCONT)
-    run(c, 1, "ALTER DATABASE moving SET TABLESPACE far")
+        session.end()
+        write.result()
     equal(on_each(c, "moving", "SELECT count(*) FROM t"), ["1"] * 3)
     run(c, 1, "DROP DATABASE moving")
     wait_for_cleanup(c)
     poll("the hidden database to go", lambda: not c.execute(
         1, "SELECT 1 FROM pg_database WHERE datname ~ '^nodedb_dropped_'"))
     run(c, 1, HERE_ONLY, "DROP TABLESPACE far")
+
+
+@long_test
+def logins_on_other_nodes_wait_for_a_move(c):
+    with moving(c) as (session, write):
+        # Longer than a builder of CREATE DATABASE waits for a silent origin.
+        equal(concurrent.futures.wait([write], 12).done, set())
+    equal(session.outcome, "ok")
+
+
+@long_test
+def logins_continue_when_the_moving_session_is_gone(c):
+    with moving(c) as (session, write):
+        os.kill(session.pid, signal.SIGTERM)
+        write.result(10)
+
+
+@long_test
+def move_gives_way_to_a_node_without_a_hold(c):
+    with moving(c) as (session, write):
+        run(c, 2, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+            " WHERE backend_type = 'nodedb database builder'")
+        write.result(10)
+        run(c, 1, "SET statement_timeout = '4s'", "SELECT FROM nodedb.sequences")
+        equal(session.end(), "55006")
 
 
 @long_test

@@ -21,6 +21,7 @@
 #include "ddl/dump_mark.h"
 #include "ddl/type_oids.h"
 
+#include "activity/backends.h"
 #include "placement.h"
 #include "session/read.h"
 #include "shmem.h"
@@ -44,6 +45,7 @@
 #include "utils/snapmgr.h"
 
 #define IDLE_MS 60000
+#define WATCH_ORIGIN_MS 1000
 
 /* The argument of the workers that build a database. */
 typedef struct Creation
@@ -227,13 +229,10 @@ static void begin_long_transaction(void)
  * These locks last until the process exits. Without the schema gate, the mover could wait for the
  * template while it keeps all schema changes out.
  */
-static void take_session_locks(Oid database, Oid template)
+static void lock_template(Oid template)
 {
 	LOCKTAG gate = held_rows_schema_gate();
-	LOCKTAG copy = database_cleanup_lock(database);
 
-	(void) LockAcquire(&copy, DATABASE_LOCK_KEEP, true, false);
-	(void) LockAcquire(&copy, DATABASE_LOCK_BUILD, true, false);
 	(void) LockAcquire(&gate, ShareLock, true, false);
 	LockSharedObjectForSession(DatabaseRelationId, template, 0, ShareLock);
 	AcceptInvalidationMessages();
@@ -250,7 +249,9 @@ static void build_ahead(const BuilderJob *job, MemoryContext context)
 	MemoryContextSwitchTo(context);
 	template = find_template(job->command);
 	database_builder_report_template(template);
-	take_session_locks(job->database, template);
+	(void) LockAcquire(&copy, DATABASE_LOCK_KEEP, true, false);
+	(void) LockAcquire(&copy, DATABASE_LOCK_BUILD, true, false);
+	lock_template(template);
 	/* The template has been replaced, so the origin must check the command again. */
 	if (find_template(job->command) != template)
 		proc_exit(0);
@@ -269,6 +270,39 @@ static void build_ahead(const BuilderJob *job, MemoryContext context)
 	(void) LockRelease(&copy, DATABASE_LOCK_BUILD, true);
 }
 
+/* Identifies the statement that the origin runs. Returns -1 if the origin is gone or unreachable. */
+static int64 read_origin_state(const BuilderJob *job)
+{
+	List *found;
+	int64 changed_at;
+
+	background_begin();
+	found =
+		backends_list((BackendFilter){.node = job->origin, .pid = (int) job->origin_pid}, DEBUG1);
+	changed_at = found != NIL ? ((const WireBackend *) linitial(found))->state_change : -1;
+	background_commit();
+	return changed_at;
+}
+
+/* Normally the origin ends this. But it may fail, or its request may be lost. */
+static void hold_database(const BuilderJob *job)
+{
+	int64 origin_state = read_origin_state(job);
+
+	catch_up();
+	begin_long_transaction();
+	database_builder_report_template(job->database);
+	lock_template(job->database);
+	database_builder_report_locked();
+	databases_stop_workers(job->database);
+	background_commit();
+	database_builder_report_ready("");
+	do
+		background_sleep(WATCH_ORIGIN_MS);
+	while (origin_state != -1 && read_origin_state(job) == origin_state);
+	proc_exit(0);
+}
+
 void nodedb_database_builder_main(Oid database, MemoryContext context)
 {
 	const BuilderJob *job = database_builder_attach();
@@ -276,7 +310,10 @@ void nodedb_database_builder_main(Oid database, MemoryContext context)
 	pgstat_report_activity(STATE_RUNNING, job->command);
 	PG_TRY();
 	{
-		build_ahead(job, context);
+		if (strcmp(job->command, BUILDER_HOLD) == 0)
+			hold_database(job);
+		else
+			build_ahead(job, context);
 	}
 	PG_CATCH();
 	{

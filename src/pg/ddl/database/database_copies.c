@@ -4,7 +4,7 @@
  * Invariants:
  * 1. A node is asked to start only when the builders of all nodes with lower IDs have their worker
  *    slots and locks. So two commands cannot wait for each other.
- * 2. The origin's own node is never left out.
+ * 2. The origin's own node is never left out of a copy.
  */
 #include "database_copies.h"
 
@@ -13,6 +13,8 @@
 #include "state/worker/database_builders.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
+
+#include "utils/memutils.h"
 
 #define POLL_FIRST_MS 2
 #define POLL_LAST_MS 100
@@ -43,6 +45,11 @@ static int compare_peers(const void *a, const void *b)
 	return (first > second) - (first < second);
 }
 
+static bool is_hold(const Copies *copies)
+{
+	return strcmp(copies->command, BUILDER_HOLD) == 0;
+}
+
 Copies *database_copies_plan(Oid database, const char *command)
 {
 	Copies *copies = palloc0(sizeof(Copies));
@@ -60,7 +67,7 @@ Copies *database_copies_plan(Oid database, const char *command)
 		const NodeMember *member = &nodedb_shared->members[i];
 		Peer *peer = &copies->peers[copies->peer_count];
 
-		if (member->witness)
+		if (member->witness || (is_hold(copies) && member->node == nodedb_shared->self))
 			continue;
 		*peer = (Peer){.node = member->node, .state = BUILDER_QUEUED};
 		strlcpy(peer->name, member->name, sizeof(peer->name));
@@ -69,6 +76,17 @@ Copies *database_copies_plan(Oid database, const char *command)
 	LWLockRelease(nodedb_shared->status_lock);
 	qsort(copies->peers, copies->peer_count, sizeof(Peer), compare_peers);
 	return copies;
+}
+
+Copies *database_copies_plan_hold(Oid database)
+{
+	/* A move commits in the middle of its statement. */
+	MemoryContext caller =
+		MemoryContextSwitchTo(PortalContext != NULL ? PortalContext : CurrentMemoryContext);
+	Copies *holds = database_copies_plan(database, BUILDER_HOLD);
+
+	MemoryContextSwitchTo(caller);
+	return holds;
 }
 
 /* ---- one node ---- */
@@ -154,7 +172,9 @@ static void update_peer(const Copies *copies, Peer *peer)
 	}
 	ereport(ERROR,
 			(errcode(error->sqlerrcode),
-			 errmsg("could not create the database on node \"%s\": %s", peer->name, error->message),
+			 errmsg(is_hold(copies) ? "could not lock the database on node \"%s\": %s"
+									: "could not create the database on node \"%s\": %s",
+					peer->name, error->message),
 			 errdetail("%s%sNothing has been changed on any node.", error->detail,
 					   error->detail[0] != '\0' ? "\n" : ""),
 			 errhint("%s", error->hint[0] != '\0' ? error->hint
@@ -168,7 +188,7 @@ static void update_peer(const Copies *copies, Peer *peer)
 static BuilderState update_peers(Copies *copies)
 {
 	BuilderState result = BUILDER_READY;
-	bool includes_self = false;
+	bool includes_self = is_hold(copies);
 
 	for (Peer *peer = copies->peers; peer < copies->peers + copies->peer_count; peer++)
 	{
@@ -205,7 +225,10 @@ void database_copies_abandon(Copies *copies)
 {
 	HOLD_INTERRUPTS();
 	for (Peer *peer = copies->peers; peer < copies->peers + copies->peer_count; peer++)
+	{
 		if (peer->state != BUILDER_NOT_SERVING && !is_waiting(peer))
 			send_request(copies, peer, BUILDER_STOP);
+		peer->state = BUILDER_QUEUED;
+	}
 	RESUME_INTERRUPTS();
 }

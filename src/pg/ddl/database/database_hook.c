@@ -12,6 +12,7 @@
 #include "database_apply.h"
 #include "database_catalog.h"
 #include "database_cleanup.h"
+#include "database_copies.h"
 #include "database_create.h"
 #include "database_sessions.h"
 #include "database_setup.h"
@@ -20,8 +21,10 @@
 
 #include "hooks.h"
 #include "state/applier/give_way.h"
+#include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "state/member/serving.h"
+#include "util/latch_sleep.h"
 #include "util/process_mode.h"
 
 #include "access/htup_details.h"
@@ -35,6 +38,8 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/syscache.h"
+
+#define HOLD_AGAIN_MS 100
 
 /* The OID of a replicated database other than the home database, or InvalidOid. */
 static Oid find_marked(const char *name)
@@ -115,18 +120,28 @@ static void exclude_workers_and_run(void *arg)
 	finish_command(exclusion->call->pstmt->utilityStmt);
 }
 
-/*
- * The lock keeps the workers out until the transaction ends. An entry of theirs would hold up all
- * commits of this node. So on a ready node the sessions of other nodes count as users too, and the
- * command gives way to those that connect later.
- */
-static void run_without_workers(UtilityCall *call, Oid database, LOCKMODE mode)
+/* A hold is lost if a late session has changed the database, or if another node is moving it. */
+static void keep_other_nodes_out(Copies *holds, const Exclusion *exclusion)
 {
-	Exclusion exclusion = {call, database, mode};
-	char *name = get_database_name(database);
+	for (;;)
+	{
+		if (database_copies_make(holds))
+		{
+			database_check_unused(exclusion->database, exclusion->mode == ShareLock);
+			if (database_copies_confirm(holds))
+				return;
+		}
+		database_copies_abandon(holds);
+		latch_sleep(HOLD_AGAIN_MS, PG_WAIT_EXTENSION);
+		database_check_unused(exclusion->database, exclusion->mode == ShareLock);
+	}
+}
 
-	if (serving_check().ready)
-		database_check_unused(database, mode == ShareLock);
+/* An entry can still need the database, for example if it comes from a node without a hold. */
+static void run_or_give_way(Exclusion exclusion)
+{
+	char *name = get_database_name(exclusion.database);
+
 	if (!give_way_node_serves())
 		exclude_workers_and_run(&exclusion);
 	else if (!give_way_try(exclude_workers_and_run, &exclusion))
@@ -136,6 +151,33 @@ static void run_without_workers(UtilityCall *call, Oid database, LOCKMODE mode)
 				 errdetail("Another node changed the database while its files were being copied."),
 				 errhint("Keep clients out of the database, or drain this node, and then retry the "
 						 "command.")));
+}
+
+/*
+ * The lock keeps the workers out until the transaction ends. An entry of theirs would hold up all
+ * commits of this node. So on a ready node the sessions of other nodes count as users too, and later
+ * logins wait on all nodes.
+ */
+static void run_without_workers(UtilityCall *call, Oid database, LOCKMODE mode)
+{
+	Exclusion exclusion = {call, database, mode};
+	bool is_ready = serving_check().ready;
+	Copies *holds = is_ready && cluster_runs_0_7() ? database_copies_plan_hold(database) : NULL;
+
+	if (is_ready)
+		database_check_unused(database, mode == ShareLock);
+	PG_TRY();
+	{
+		if (holds != NULL)
+			keep_other_nodes_out(holds, &exclusion);
+		run_or_give_way(exclusion);
+	}
+	PG_FINALLY();
+	{
+		if (holds != NULL)
+			database_copies_abandon(holds);
+	}
+	PG_END_TRY();
 }
 
 /* ---- commands; each returns true if it has done PostgreSQL's work ---- */

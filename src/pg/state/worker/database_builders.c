@@ -207,7 +207,9 @@ static bool must_end(Builder *builder, uint64 now_ms, bool order_stands)
 {
 	Oid template = builder->template;
 	uint64 silent_ms = now_ms - builder->heard_ms;
-	bool is_silent = silent_ms > SILENT_PATIENCES * serving_patience_ms();
+	bool watches_origin =
+		get_state(builder) == BUILDER_READY && strcmp(builder->job.command, BUILDER_HOLD) == 0;
+	bool is_silent = !watches_origin && silent_ms > SILENT_PATIENCES * serving_patience_ms();
 
 	if (is_silent && (get_state(builder) != BUILDER_READY || silent_ms > KEEP_READY_MS))
 		return true;

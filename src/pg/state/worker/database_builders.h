@@ -3,7 +3,8 @@
  * CREATE DATABASE commits (../../ddl/database/README.md).
  *
  * The raft worker starts a builder at the origin's request, and terminates it. The builder keeps its
- * lock on the template after the copy is complete.
+ * lock on the template after the copy is complete. If the command is BUILDER_HOLD, the OID is that
+ * of an existing database, and the builder only locks it like a template.
  *
  *   request  u8 BuilderRequest, u32 OID of the new database, u32 pid of the origin's session,
  *            and for BUILDER_START: the command as by nd_buf_text()
@@ -13,7 +14,8 @@
  * 1. A builder is READY only while it has held the template's lock without a gap since before the
  *    copy. It never becomes READY again.
  * 2. The commit order does not wait for a builder. One that is in its way is terminated.
- * 3. A builder whose origin is silent ends after a bounded time.
+ * 3. A builder whose origin is silent ends after a bounded time. The origin of a hold is too busy to
+ *    send requests, so a READY hold watches its origin instead.
  */
 #ifndef NODEDB_DATABASE_BUILDERS_H
 #define NODEDB_DATABASE_BUILDERS_H
@@ -23,6 +25,7 @@
 #include "node/calls.h"
 
 #define BUILDER_COMMAND_BYTES 2048
+#define BUILDER_HOLD "HOLD"
 
 /* The values of these two types are part of the wire format. */
 typedef enum BuilderRequest
