@@ -17,6 +17,7 @@
 #include "state/replica/automatic_moves.h"
 #include "state/member/mailbox.h"
 #include "state/worker/database_builders.h"
+#include "state/worker/libraries.h"
 #include "state/worker/workers.h"
 #include "bulk.h"
 #include "state/commit/preparation.h"
@@ -139,6 +140,7 @@ _PG_init(void)
 				 errhint("Add nodedb to shared_preload_libraries and restart the server.")));
 
 	takeover_init();			/* nothing has read the tables yet */
+	libraries_init();
 	nodedb_guc_init();
 	worker_slots_reserve();
 	wal_level_raise();

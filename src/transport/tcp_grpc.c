@@ -239,13 +239,13 @@ static void library_ready(Tcp *tcp, Watch *watch, uint32_t events)
 
 /* ---- starting and stopping ---- */
 
-/* The library is in the directory of the file that contains this code. */
+/* A relative name is in the directory of the file that contains this code. */
 static const GrpcLibrary *load_library(const char *name, char *error, size_t error_len)
 {
 	static const char anchor;
 	Dl_info self;
 	const char *own = dladdr(&anchor, &self) != 0 ? self.dli_fname : "";
-	const char *slash = strrchr(own, '/');
+	const char *slash = name[0] != '/' ? strrchr(own, '/') : NULL;
 	const GrpcLibrary *library;
 	char path[PATH_MAX];
 	sigset_t all;

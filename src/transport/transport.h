@@ -102,7 +102,7 @@ typedef struct TransportConfig
 	const char *node_key_file;	/* TCP: from transport_key_prepare(); NULL: this node has no key */
 	const char *address;		/* TCP: host:port at which the others reach this node, to check tls_cert_file's names; NULL: no check */
 	bool		grpc;			/* TCP: use gRPC with every server that also sets this */
-	const char *grpc_library;	/* TCP: a constant file name, in the directory of the caller's code; NULL: nodedb_grpc.so */
+	const char *grpc_library;	/* TCP: a constant path, absolute or relative to the caller's code; NULL: nodedb_grpc.so */
 } TransportConfig;
 
 typedef struct Transport Transport;

@@ -16,6 +16,7 @@
 #include "state/replica/automatic_moves.h"
 #include "state/member/node_keys.h"
 #include "state/commit/order_gaps.h"
+#include "state/worker/libraries.h"
 #include "shmem.h"
 #include "transport/transport.h"
 
@@ -287,6 +288,7 @@ static void connect_to_receiver(void)
 							  .tls_ca_file = nodedb_tls_ca_file[0] ? nodedb_tls_ca_file : NULL,
 							  .send_queue_bytes_max = 16 << 20,
 							  .grpc = nodedb_transport == TRANSPORT_GRPC,
+							  .grpc_library = libraries_lasting_path("nodedb_grpc"),
 							  .keepalive_ms = 1000,
 							  .node_key_file = node_keys_path()};
 	TransportCallbacks callbacks = {.answer = on_answer, .refused = on_refused, .log = on_log};

@@ -42,6 +42,7 @@
 #include "state/member/zone.h"
 #include "state/member/membership.h"
 #include "state/worker/workers.h"
+#include "state/worker/libraries.h"
 #include "wait.h"
 
 #include <fcntl.h>
@@ -155,6 +156,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	config.tls_strict = is_new_member;
 	config.send_queue_bytes_max = 64 << 20;
 	config.grpc = nodedb_transport == TRANSPORT_GRPC;
+	config.grpc_library = libraries_lasting_path("nodedb_grpc");
 	config.keepalive_ms = 1000;
 	keys_configure(&config);
 	memset(&callbacks, 0, sizeof(callbacks));

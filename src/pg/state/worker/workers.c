@@ -9,6 +9,7 @@
 #include "background.h"
 #include "database_workers.h"
 #include "hooks.h"
+#include "libraries.h"
 #include "state/member/databases.h"
 #include "worker_settings.h"
 
@@ -226,7 +227,8 @@ void worker_set_up(const WorkerRow *row, Oid database)
 
 static void *find_function(const WorkerRow *row, const char *name)
 {
-	return load_external_function(row->library != NULL ? row->library : "nodedb", name, true, NULL);
+	return load_external_function(row->library != NULL ? libraries_path(row->library) : "nodedb",
+								  name, true, NULL);
 }
 
 void nodedb_worker_main(Datum arg)
