@@ -238,6 +238,7 @@ static void inner_authentication(Port *port, int status)
 
 static void outer_emit_log(ErrorData *error)
 {
+	stale_login_emit_log(error);  /* says that a failed login may be due to old catalogs */
 	stale_schema_emit_log(error); /* says that a missing object may be due to an old schema */
 	witness_emit_log(error);	  /* says that a missing object may exist on the data nodes */
 	if (later.emit_log != NULL)

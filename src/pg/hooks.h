@@ -231,6 +231,7 @@ typedef void LogHook(ErrorData *error);
 extern LogHook databases_run_emit_log;
 extern LogHook ddl_emit_log;
 extern LogHook session_emit_log;
+extern LogHook stale_login_emit_log;
 extern LogHook stale_schema_emit_log;
 extern LogHook witness_emit_log;
 extern LogHook worker_emit_log;

@@ -7,7 +7,7 @@
  * holds the messages back until the first ParameterStatus, which follows those settings.
  *
  * Invariants:
- * 1. The held messages reach the client in their order, unless the check refuses the session.
+ * 1. The held messages reach the client in their order, unless the session is refused with 57P03.
  * 2. After the second ReadyForQuery, the client knows the true default_transaction_read_only, and
  *    nothing is intercepted any more.
  */
@@ -101,7 +101,8 @@ static int put_until_settings(char type, const char *body, size_t len)
 		pending_check();
 		intercepting.putmessage = put_until_ready;
 	}
-	release_messages();
+	if (type != MESSAGE_ERROR || geterrcode() != ERRCODE_CANNOT_CONNECT_NOW)
+		release_messages();
 	return original->putmessage(type, body, len);
 }
 

@@ -14,6 +14,7 @@
 
 #include "hooks.h"
 #include "shmem.h"
+#include "stale_login.h"
 #include "state/member/witness.h"
 #include "commit.h"
 #include "commit_chunks.h"
@@ -524,5 +525,6 @@ void
 session_init(void)
 {
 	read_remote_init();
+	stale_login_init();
 	relcache_callbacks_add(relcache_callback);
 }

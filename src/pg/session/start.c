@@ -6,7 +6,7 @@
  * Invariants:
  * 1. No session whose read_consistency is bounded, transaction, strong, leased or fenced at its connection begins before everything up to a read index asked for after the start is shown here.
  *    Names are looked up before a statement could wait for a read index, so the session would miss a table that was created while the node was down.
- * 2. Only a starting node makes a client wait, and never longer than nodedb.commit_timeout.
+ * 2. Only a starting node makes a client wait here, and never longer than nodedb.commit_timeout. The client's password must still be valid after the wait.
  * 3. "local" and "session" promise nothing about others' changes and are always admitted. On a drained node (raft_worker/drain.c), ALTER ROLE and ALTER DATABASE do not count,
  *    because an application's clients must leave that node.
  * 4. Administrators, monitoring and replication are admitted unless the node is starting or drained. They then learn why it refuses their statements.
@@ -24,6 +24,7 @@
 #include "state/replica/routes.h"
 #include "state/member/serving.h"
 #include "shmem.h"
+#include "stale_login.h"
 #include "stale_schema.h"
 #include "state/applier/stuck.h"
 #include "state/member/witness.h"
@@ -38,7 +39,6 @@
 #include "replication/walsender.h"
 #include "utils/acl.h"
 #include "utils/guc.h"
-#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
@@ -169,6 +169,7 @@ static bool
 await_start(Port *port)
 {
 	static TimestampTz end = 0;	/* a login may wait twice */
+	const char *password = stale_login_password(port->user_name);
 	bool		privileged = is_privileged(port);
 	/* Not as long as PostgreSQL itself waits for a client's authentication: its message would not say why. */
 	int			timeout_ms = Min(nodedb_commit_timeout, AuthenticationTimeout * 500);
@@ -189,7 +190,7 @@ await_start(Port *port)
 		return false;
 	/* What the last of these commits changed in the catalogues is told to us by now. */
 	wait_watermark(1, 0, 0);
-	InvalidateCatalogSnapshot();
+	stale_login_recheck_password(port->user_name, password);
 	return true;
 }
 
@@ -246,40 +247,45 @@ check_with_settings(void)
 		refuse_as_not_serving(&login.serving);
 }
 
+/* The role or the database may have been created while this node was down or lagging. */
+static void
+check_names(Port *port)
+{
+	if ((starting() || witness_is_self()) && port->database_name[0] != '\0')
+	{
+		DatabaseAtLogin database = databases_look_up_at_login(port->database_name);
+		Serving		serving = serving_check();
+
+		/* A witness never gets the application's databases. */
+		if (!database.exists && witness_is_self() && !am_walsender)
+			refuse_as_not_serving(&serving);
+		if (!database.exists && (database.others_marked || nodedb_scope == SCOPE_SERVER) && starting() && wants_newest(port) && !await_start(port))
+			refuse_as_starting();
+	}
+	stale_login_await_names(port->user_name, port->database_name);
+}
+
 static bool
 is_replicated(Port *port)
 {
-	DatabaseAtLogin database;
-
 	if (strcmp(port->database_name, nodedb_database) == 0)
 		return true;
 	if (port->database_name[0] == '\0' || pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return false;
-	database = databases_look_up_at_login(port->database_name);
-	/* It may have been created while this node was down. */
-	if (!database.exists && (database.others_marked || nodedb_scope == SCOPE_SERVER) && starting() && wants_newest(port))
-	{
-		if (!await_start(port))
-			refuse_as_starting();
-		database = databases_look_up_at_login(port->database_name);
-	}
-	return database.marked;
+	return databases_look_up_at_login(port->database_name).marked;
 }
 
 void
 start_authentication(Port *port, int status)
 {
+	if (status == STATUS_ERROR && nodedb_shared != NULL)
+		stale_login_note_failure();
 	if (status != STATUS_OK || nodedb_shared == NULL)
 		return;
 	read_view_session_starts();
+	check_names(port);
 	if (!is_replicated(port))
-	{
-		/* A witness lacks the application's databases, and "does not exist" would not make the client try another host. */
-		login.serving = serving_check();
-		if (witness_is_self() && !am_walsender && !databases_look_up_at_login(port->database_name).exists)
-			refuse_as_not_serving(&login.serving);
 		return;
-	}
 	stale_schema_watch_session();
 	login.starting = starting();
 	if (wants_newest(port))
