@@ -104,6 +104,14 @@ def without_a_majority_only_local_sessions_are_let_in(c):
 	error = fails("08006", c.connect, BACK)
 	equal("No majority" in str(error), True, str(error))
 	equal(local(c, BACK, "SELECT count(*) FROM kept"), "1")
+	# pg_ctlcluster's test login does not wait, however long others would.
+	local(c, BACK, "ALTER SYSTEM SET nodedb.commit_timeout = '60s'")
+	local(c, BACK, "SELECT pg_reload_conf()")
+	poll("the setting", lambda: local(c, BACK, "SHOW nodedb.commit_timeout") == "1min")
+	error = fails("08006", pq.Connection, c.dsn(BACK, "template1"), 20)
+	local(c, BACK, "ALTER SYSTEM RESET nodedb.commit_timeout")
+	local(c, BACK, "SELECT pg_reload_conf()")
+	equal("this node is starting" in str(error), True, str(error))
 	equal("NO MAJORITY" in local(c, BACK, "SELECT nodedb.status()"), True)
 	for i in (1, 2):
 		c.start(i)

@@ -174,6 +174,9 @@ await_start(Port *port)
 	/* Not as long as PostgreSQL itself waits for a client's authentication: its message would not say why. */
 	int			timeout_ms = Min(nodedb_commit_timeout, AuthenticationTimeout * 500);
 
+	/* Debian's pg_ctlcluster tests a start with ten logins to this database, and would block for the sum of their waits. */
+	if (strcmp(port->database_name, "template1") == 0)
+		timeout_ms = 0;
 	if (end == 0)
 		end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), privileged ? timeout_ms : Min(timeout_ms, START_WAIT_MS));
 	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
