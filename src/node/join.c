@@ -428,6 +428,12 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 	status = compare_members(n, r, a);
 	if (status != ND_NOTFOUND)
 		return status;
+	if (node_member_is_in_service(n, r->replaces))
+	{
+		a->kind = WIRE_JOIN_REFUSED;
+		snprintf(a->text, sizeof(a->text), "node %u, which this server is to replace, is running and healthy; check the node ID, or drain or stop that node first", r->replaces);
+		return ND_OK;
+	}
 	if (node__key_owner(n, &r->key) != 0)
 	{
 		a->kind = WIRE_JOIN_REFUSED;

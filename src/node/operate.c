@@ -87,6 +87,19 @@ NdStatus node_want_removal(Node *n, NdNodeId member, uint64_t *again_tick)
 	return ND_BUSY;
 }
 
+bool node_member_is_in_service(const Node *n, NdNodeId member)
+{
+	const RaftMember *m = raft_configuration_find(&n->goal, member);
+	MemberHealth health;
+
+	if (m == NULL || leaves(m) || node__is_drained(n, m))
+		return false;
+	if (member == n->config.self)
+		return serving_reason_is_healthy(n->health.reason);
+	return node__connected(n, member) && node_member_health(n, member, &health) &&
+		   serving_reason_is_healthy(member_health_reason(&health));
+}
+
 void node_set_clock(Node *n, uint64_t (*clock_us)(void *ctx))
 {
 	n->callbacks.clock_us = clock_us;

@@ -15,6 +15,12 @@
  */
 NdStatus node_want_removal(Node *n, NdNodeId member, uint64_t *again_tick);
 
+/*
+ * Whether the member is connected, healthy and not drained, as far as this node knows. A joining
+ * node must not replace such a member, because its ID is more likely a mistake.
+ */
+bool node_member_is_in_service(const Node *n, NdNodeId member);
+
 /* Replace NodeCallbacks.clock_us. */
 void node_set_clock(Node *n, uint64_t (*clock_us)(void *ctx));
 

@@ -382,6 +382,12 @@ static void test_join_replaces(void **state)
 	replaces = 9;
 	a = ask(k, kit_leader(k, 0), "secret", "node4", "host4:1", 1004);
 	assert_non_null(strstr(a->text, "there is no node 9"));
+	for (replaces = 1; replaces <= 3; replaces++)
+	{
+		a = ask(k, kit_leader(k, 0), "secret", "node4", "host4:1", 1004);
+		assert_int_equal(a->kind, WIRE_JOIN_REFUSED);
+		assert_non_null(strstr(a->text, "is running and healthy"));
+	}
 	replaces = kit_leader(k, 0) == 3 ? 2 : 3;
 	a = ask(k, kit_leader(k, 0), "secret", kit_member(replaces).name, "host4:1", 1004);
 	assert_int_equal(a->kind, WIRE_JOIN_REFUSED);

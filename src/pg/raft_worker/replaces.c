@@ -4,7 +4,7 @@
  *
  * The request is stored in a file in the log directory, because installing a node copy restarts the
  * server in between. The file is written before this node becomes a member, and removed when node N
- * has left.
+ * has left. If node N is in service again by then, it stays a member.
  */
 #include "worker.h"
 
@@ -60,17 +60,26 @@ void replaces_turn(void)
 	static TimestampTz polled_at = 0;
 	static uint64_t again_tick = 0;
 	TimestampTz now = GetCurrentTimestamp();
-	NdStatus status;
 
 	if (wanted == 0 || !TimestampDifferenceExceeds(polled_at, now, POLL_MS))
 		return;
 	polled_at = now;
 	if (!nodedb_has_joined())
 		return;
-	status = node_want_removal(rw.node, wanted, &again_tick);
-	if (status != ND_OK && status != ND_NOTFOUND)
-		return;
-	ereport(LOG, (errmsg("nodedb: this node has replaced node %u", wanted)));
+	/* A request that has been sent may still take effect, so it is not withdrawn. */
+	if (again_tick == 0 && node_member_is_in_service(rw.node, wanted))
+		ereport(WARNING,
+				(errmsg("nodedb: this node has not replaced node %u, which is running and healthy",
+						wanted),
+				 errhint("To remove that node, run SELECT nodedb.remove_node(%u).", wanted)));
+	else
+	{
+		NdStatus status = node_want_removal(rw.node, wanted, &again_tick);
+
+		if (status != ND_OK && status != ND_NOTFOUND)
+			return;
+		ereport(LOG, (errmsg("nodedb: this node has replaced node %u", wanted)));
+	}
 	wanted = 0;
 	(void) unlink(path);
 }

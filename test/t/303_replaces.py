@@ -1,0 +1,49 @@
+#!/usr/bin/env python3
+"""A joining node replaces a member only if that member is out of service."""
+from harness import Cluster, equal, fails, long_test, main, poll, setup
+from scenario import local, release, stopped
+
+setup(nodes=3)
+
+
+def join(c: Cluster, new: int, replaces: int) -> None:
+    c.execute(new, "SELECT nodedb.join_cluster($1, $2, name => $3, replaces => $4)",
+              "127.0.0.1:%d" % c.servers[1].listen, c.token, "node%d" % new, replaces)
+
+
+def members(c: Cluster) -> list[int]:
+    return [int(node) for node, in c.execute(1, "SELECT node_id FROM nodedb.nodes ORDER BY 1")]
+
+
+@long_test
+def a_healthy_node_is_replaced_only_after_a_drain(c: Cluster) -> None:
+    new = c.new_server()
+    for member in (1, 2, 3):
+        error = fails(("55000", "22023", "28000", "08004"), join, c, new, member)
+        assert "is running and healthy" in str(error), error
+    equal(members(c), [1, 2, 3])
+    c.execute(1, "SELECT nodedb.drain_node(3)")
+    join(c, new, 3)
+    poll("the replacement", lambda: members(c) == [1, 2, 4])
+    c.servers.pop(3).discard()
+
+
+@long_test
+def a_node_that_returns_during_the_join_stays(c: Cluster) -> None:
+    before, new = members(c), c.new_server()
+    c.servers[new].configure("nodedb.stop_at = 'copy-all'")
+    c.restart(new)
+    c.stop(2)
+    with c.connect(new) as session:
+        session.send("SELECT nodedb.join_cluster($1, $2, name => $3, replaces => 2)",
+                     "127.0.0.1:%d" % c.servers[1].listen, c.token, "node%d" % new)
+        stopped(c, new, "copy-all")
+        c.start(2)
+        poll("node 2", lambda: local(c, 2, "SELECT ready FROM nodedb.ready()") == "t")
+        release(c, new, "copy-all")
+        session.result()
+    poll("the warning", lambda: "has not replaced node 2" in c.log(new))
+    equal(members(c), before + [new])
+
+
+main()
