@@ -103,7 +103,7 @@ static void on_collect(void *ctx)
 static void on_verdict(void *ctx, uint32_t pid, uint64_t wait_id, LockVerdict verdict)
 {
 	(void) ctx, (void) pid, (void) wait_id;
-	MUST(verdict <= LOCKS_RESTART);
+	MUST(verdict <= LOCKS_RESERVATION_IN_CYCLE);
 }
 
 static void on_show(void *ctx, const LockGraph *graph)

@@ -265,4 +265,27 @@ def a_late_replay_follows_the_nodes_own_earlier_change(c):
     equal([has_privilege(c, i, "late.new", "SELECT") for i in c], [True] * 3)
 
 
+@test
+def a_deadlock_names_the_schema_lock_only_if_it_is_in_the_cycle(c):
+    make(c, "CREATE TABLE pair (id int PRIMARY KEY)", "INSERT INTO pair VALUES (1), (2)")
+    row = "UPDATE pair SET id = id WHERE id = %d"
+    for node in 1, 2:
+        for closing, is_named in (row % 1, False), ("CREATE TABLE closing ()", True):
+            with Session(c, 1, "SET deadlock_timeout = 100") as migration, \
+                    Session(c, node, "SET deadlock_timeout = '60s'") as other, \
+                    Session(c, 3, "SET deadlock_timeout = '60s'") as queued:
+                migration.execute("BEGIN; CREATE TABLE opening (); " + row % 1)
+                other.execute("BEGIN; " + row % 2)
+                other.start(closing)
+                wait_until_blocked(c, other, migration)
+                queued.start("BEGIN; CREATE TABLE queued (); ROLLBACK")
+                wait_until_blocked(c, queued, migration)
+                equal(migration.start(row % 2).end(), "40P01")
+                equal("Schema changes of one database" in str(migration.error), is_named,
+                      "%s on node %d" % (closing, node))
+                equal(other.end(), "ok")
+                other.execute("ROLLBACK")
+                equal(queued.end(), "ok")
+
+
 main()

@@ -183,7 +183,7 @@ static void on_collect(void *ctx)
 
 static void on_verdict(void *ctx, uint32_t pid, uint64_t wait_id, LockVerdict verdict)
 {
-	static const char *const verdicts[] = {"victim", "pass", "restart"};
+	static const char *const verdicts[] = {"victim", "pass", "restart", "reservation"};
 
 	(void) ctx, (void) wait_id;
 	begin_event();

@@ -343,6 +343,15 @@ static uint32_t next_overdue(const Search *s)
 	return best;
 }
 
+static bool cycle_has_reservation(Search *s, uint32_t victim)
+{
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		if (s->graph->waits[i].kind == LOCKS_KIND_RESERVATION &&
+			has_path(s, victim, i, ARCS_HARD, 0) && has_path(s, i, victim, ARCS_HARD, 0))
+			return true;
+	return false;
+}
+
 static void choose_victims(Locks *locks, Search *s)
 {
 	LockWaits *waits = &locks->waits;
@@ -355,6 +364,8 @@ static void choose_victims(Locks *locks, Search *s)
 		s->vertices[i].tried = true;
 		if (!has_path(s, i, i, ARCS_HARD, overdue_ms(wait)))
 			continue;
+		if (cycle_has_reservation(s, i))
+			locks__send_verdict(locks, wait, LOCKS_RESERVATION_IN_CYCLE);
 		s->vertices[i].removed = !MUTANT(LOCKS_DEADLOCK_ALL_FAIL);
 		/* PostgreSQL checks only once. If the wait is still there much later, it saw no cycle. */
 		if (local && overdue_ms(wait) < LOCKS_LOCAL_DETECTOR_MS)

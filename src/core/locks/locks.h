@@ -150,6 +150,9 @@ typedef struct LockVisit
 #define LOCKS_PREFERRED UINT32_MAX
 #define LOCKS_PREFERRED_TIMEOUT_MS 60000 /* in case no other member of the cycle fails */
 
+/* The only LockWait.kind that the deadlock detector knows. */
+#define LOCKS_KIND_RESERVATION 4
+
 /* A process that waits, reported by its own node. */
 typedef struct LockWait
 {
@@ -160,7 +163,7 @@ typedef struct LockWait
 	uint32_t age_ms;
 	uint32_t timeout_ms; /* its deadlock_timeout, or LOCKS_PREFERRED */
 	uint32_t number;	 /* of the lock that it has asked for; 0: it waits for something else */
-	/* For display only: */
+	/* For display and messages only: */
 	uint8_t kind;
 	uint8_t mode;
 	uint64_t table;
@@ -206,7 +209,9 @@ typedef enum LockVerdict
 {
 	LOCKS_VICTIM = 0, /* the wait ends with a deadlock error */
 	LOCKS_PASS,		  /* call locks_pass(): the cycle exists only because a lock is coarse */
-	LOCKS_RESTART	  /* give up the table lock request and make it again */
+	LOCKS_RESTART,	  /* give up the table lock request and make it again */
+	/* Precedes LOCKS_VICTIM if a member of the cycle waits for a reservation. 0.6 ignores it. */
+	LOCKS_RESERVATION_IN_CYCLE
 } LockVerdict;
 
 /* ---- callbacks ---- */

@@ -314,7 +314,7 @@ static void take_verdict(Locks *locks, NdReader *in)
 	uint64_t id = nd_read_u64(in);
 	uint8_t verdict = nd_read_u8(in);
 
-	if (!in->failed && verdict <= LOCKS_RESTART)
+	if (!in->failed && verdict <= LOCKS_RESERVATION_IN_CYCLE)
 		locks->host.verdict(locks->host.ctx, pid, id, (LockVerdict) verdict);
 }
 

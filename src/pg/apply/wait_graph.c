@@ -304,6 +304,8 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	}
 	else if (type == LOCKTAG_ADVISORY && lock->locktag.locktag_field4 <= 2)
 		wait->kind = LOCK_WAIT_ADVISORY;
+	else if (type == LOCKTAG_ADVISORY && lock->locktag.locktag_field4 == LOCK_SCHEMA_QUEUE_FIELD4)
+		wait->kind = LOCK_WAIT_RESERVATION;
 	else if (last_row->table != 0 && (builds_index ? type == LOCKTAG_VIRTUALTRANSACTION : on_row))
 	{
 		wait->kind = builds_index ? LOCK_WAIT_TABLE : LOCK_WAIT_ROW;

@@ -14,6 +14,7 @@
 #include "reserve.h"
 #include "table_locks.h"
 
+#include "locks/shared.h"
 #include "locks/tables.h"
 #include "session/commit.h"
 #include "shmem.h"
@@ -28,9 +29,6 @@
 #include "storage/procarray.h"
 #include "storage/sinvaladt.h"
 #include "utils/resowner.h"
-
-/* Beside those of pg_advisory_lock(), whose last field is 1 or 2. */
-#define LINE_FIELD4 3
 
 /* Commands that PostgreSQL runs beside writers, and that lock nothing but the table itself and its children. */
 static bool
@@ -136,7 +134,7 @@ enter_line(DdlCommand *c, List *relids, bool waits)
 	LockAcquireResult result;
 
 	wait_for_earlier(c, relids);
-	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LINE_FIELD4);
+	SET_LOCKTAG_ADVISORY(line, cluster_runs_0_7() ? MyDatabaseId : nodedb_shared->home_database, 0, 0, LOCK_SCHEMA_QUEUE_FIELD4);
 	if (c->confined || !ddl_lacks_schema_lock(c->stmt) || pg_holds_lock(&line, ExclusiveLock))
 		return true;
 	/* The first in line may be waiting for this transaction's keys. The log lets their owner pass it. */

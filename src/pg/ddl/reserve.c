@@ -25,6 +25,7 @@
 #include "table_locks.h"
 
 #include "hooks.h"
+#include "locks/waiting.h"
 #include "placement.h"
 #include "session/commit.h"
 #include "session/read.h"
@@ -659,7 +660,8 @@ void ddl_classify_and_reserve(DdlCommand *c)
 void ddl_emit_log(ErrorData *error)
 {
 	if (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED && MyProc != NULL &&
-		LocalTransactionIdIsValid(changing_lxid) && changing_lxid == pg_lxid(MyProc))
+		LocalTransactionIdIsValid(changing_lxid) && changing_lxid == pg_lxid(MyProc) &&
+		lock_waiting_cycle_has_reservation(error))
 		error->hint = MemoryContextStrdup(
 			error->assoc_context,
 			"Schema changes of one database wait for each other, even on different tables. Retry "

@@ -74,14 +74,17 @@ typedef struct LockReply
 	LockOwnerId blocker; /* LockAnswer.blocker */
 } LockReply;
 
+/* The last field of the advisory lock tag on which schema changes queue (ddl/queue.c). */
+#define LOCK_SCHEMA_QUEUE_FIELD4 3
+
 /* LockWait.kind */
 typedef enum LockWaitKind
 {
 	LOCK_WAIT_ROW = 1,
 	LOCK_WAIT_TABLE,
 	LOCK_WAIT_ADVISORY,
-	LOCK_WAIT_RESERVATION,
-	LOCK_WAIT_OTHER /* a heavyweight lock on something else */
+	LOCK_WAIT_RESERVATION = LOCKS_KIND_RESERVATION, /* or the node's queue for the schema lock */
+	LOCK_WAIT_OTHER									/* a heavyweight lock on something else */
 } LockWaitKind;
 
 typedef struct LockSlot
@@ -102,6 +105,7 @@ typedef struct LockSlot
 	LockOwnerId awaited_owner; /* backend: it waits for this transaction's end (holders.h), or 0 */
 	uint64 verdict_id;		   /* guard: the wait that the next field is about; 0: none */
 	LockVerdict verdict;
+	LocalTransactionId reservation_cycle_lxid; /* guard: it got LOCKS_RESERVATION_IN_CYCLE */
 	uint32 pinned_number; /* applier: it has pinned the table of this request */
 	LockOwnerId pinned_owner;
 	int passing_pid; /* applier: its pid while it wants to pass the branches of `passing`; or 0 */

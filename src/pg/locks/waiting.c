@@ -164,6 +164,14 @@ void lock_waiting_explain(ErrorData *edata)
 	edata->hint = MemoryContextStrdup(edata->assoc_context, DEADLOCK_HINT);
 }
 
+/* PostgreSQL's own detector lists the lock tags of the cycle in the error's detail. */
+bool lock_waiting_cycle_has_reservation(const ErrorData *edata)
+{
+	return lock_events_slot()->reservation_cycle_lxid == pg_lxid(MyProc) ||
+		   (edata->detail != NULL &&
+			strstr(edata->detail, ",0,0," CppAsString2(LOCK_SCHEMA_QUEUE_FIELD4) "]") != NULL);
+}
+
 /* ---- in other processes ---- */
 
 /* Returns whether the process has the wait as a lock of the cluster. */
@@ -190,6 +198,11 @@ void lock_waiting_interrupt(PGPROC *proc, uint64 wait_id, LockVerdict verdict)
 
 	if (pg_backend(proc) < 0)
 		return;
+	if (verdict == LOCKS_RESERVATION_IN_CYCLE)
+	{
+		lock_slots[pg_backend(proc)].reservation_cycle_lxid = pg_lxid(proc);
+		return;
+	}
 	for (int i = 0; i < NUM_LOCK_PARTITIONS; i++)
 		LWLockAcquire(LockHashPartitionLockByIndex(i), LW_EXCLUSIVE);
 	waits = set_verdict(proc, wait_id, verdict) ||

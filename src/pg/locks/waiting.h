@@ -38,10 +38,12 @@ extern void lock_waiting_note_timeout(void);
 extern void lock_waiting_note_row(const LockSpec *spec);
 /* Adds a detail to the 40P01 of a victim that was waiting in PostgreSQL's lock manager. */
 extern void lock_waiting_explain(ErrorData *edata);
+/* For this transaction's 40P01: whether the cycle has a wait for a reservation or the schema lock. */
+extern bool lock_waiting_cycle_has_reservation(const ErrorData *edata);
 
 /*
- * For other processes: gives a verdict to the wait with this id, if it still exists. Unless the
- * verdict is LOCKS_PASS, a process that sleeps in PostgreSQL's lock manager is taken out of the
+ * For other processes: gives a verdict to the wait with this id, if it still exists. For LOCKS_VICTIM
+ * and LOCKS_RESTART, a process that sleeps in PostgreSQL's lock manager is taken out of the
  * queue and raises 40P01, exactly as after a local deadlock.
  */
 extern void lock_waiting_interrupt(PGPROC *proc, uint64 wait_id, LockVerdict verdict);
