@@ -6,7 +6,7 @@
 TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-assert test-long \
 	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
-	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-scale bench-several bench-core format lint
+	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-scale bench-several bench-sick bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -53,6 +53,7 @@ help-tests: help-build
 	@echo "make bench-hot         one contended row: nodedb.submit() compared with client retries"
 	@echo "make bench-rebalance   the latency of writers while a new node fills"
 	@echo "make bench-several     multi-group transactions, compared with one group and two-phase commit"
+	@echo "make bench-sick        what clients notice of a sick node or a broken link; needs root"
 	@echo "make bench-core        the core, without a server"
 
 CLANG_FUZZ ?= clang-14
@@ -318,6 +319,10 @@ bench-scale:
 
 bench-several:
 	@test/bench/several.py $(BENCH_ARGS)
+
+bench-sick:
+	@test/deps sick
+	@test/bench/sick_nodes.py $(BENCH_ARGS)
 
 bench-core: $(BENCH_BIN)
 	@for p in $(BENCH_BIN); do $$p || exit 1; done

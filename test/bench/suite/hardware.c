@@ -20,11 +20,13 @@
 #include "hardware.h"
 
 #define BLOCK_BYTES 8192
+#define HANG_POLL_US 10000
 #define IDLE_LOAD "0.00 0.00 0.00 1/100 1\n"
 
 static Hardware *hardware;
 static __typeof__(fsync) *real_fsync;
 static __typeof__(fdatasync) *real_fdatasync;
+static __typeof__(pwrite) *real_pwrite;
 static __typeof__(pread) *real_pread;
 static __typeof__(preadv) *real_preadv;
 static __typeof__(posix_fadvise) *real_fadvise;
@@ -38,6 +40,7 @@ __attribute__((constructor)) static void initialize(void)
 	hardware = hardware_map();
 	real_fsync = dlsym(RTLD_NEXT, "fsync");
 	real_fdatasync = dlsym(RTLD_NEXT, "fdatasync");
+	real_pwrite = dlsym(RTLD_NEXT, "pwrite");
 	real_pread = dlsym(RTLD_NEXT, "pread");
 	real_preadv = dlsym(RTLD_NEXT, "preadv");
 	real_fadvise = dlsym(RTLD_NEXT, "posix_fadvise");
@@ -52,11 +55,39 @@ static void sleep_until(uint64_t us)
 		;
 }
 
+static void note_wait(uint64_t us)
+{
+	if (us > hardware->longest_us)
+		hardware->longest_us = (uint32_t) us;
+}
+
+static void wait_while_hung(void)
+{
+	for (uint64_t us = HANG_POLL_US; hardware != NULL && hardware->hangs; us += HANG_POLL_US)
+	{
+		sleep_until(now_us() + HANG_POLL_US);
+		note_wait(us);
+	}
+}
+
 static int delay_sync(int result)
 {
-	if (hardware != NULL && hardware->fsync_us > 0)
-		sleep_until(now_us() + hardware->fsync_us);
+	uint32_t us = hardware != NULL ? hardware->fsync_us : 0;
+
+	wait_while_hung();
+	if (us > 0)
+	{
+		sleep_until(now_us() + us);
+		note_wait(us);
+	}
 	return result;
+}
+
+ssize_t pwrite(int fd, const void *from, size_t len, off_t offset)
+{
+	initialize();
+	wait_while_hung();
+	return real_pwrite(fd, from, len, offset);
 }
 
 int fsync(int fd)

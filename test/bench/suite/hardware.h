@@ -39,10 +39,13 @@ typedef struct Hardware
 	volatile uint32_t one_way_us; /* how long a delay line holds data */
 	volatile uint32_t seems_idle; /* not 0: /proc/loadavg shows only one runnable thread */
 	Detour detours[DETOURS_MAX];
+	volatile uint32_t hangs;	  /* not 0: each fsync and pwrite waits until it is 0 */
+	volatile uint32_t longest_us; /* the longest wait in a hung call or an fsync */
 	Prefetch prefetches[1 << PREFETCH_BITS];
 } Hardware;
 
-_Static_assert(offsetof(Hardware, detours) == 16 && sizeof(Hardware) <= 1 << 19,
+_Static_assert(offsetof(Hardware, detours) == 16 && offsetof(Hardware, hangs) == 144 &&
+				   sizeof(Hardware) <= 1 << 19,
 			   "hardware.py depends on this layout");
 
 /* Map the file. Returns NULL if there is none. */

@@ -17,6 +17,8 @@ FILE_BYTES = 1 << 19
 SEEMS_IDLE_OFFSET = 12
 DETOURS_OFFSET = 16
 DETOURS_MAX = 32
+HANGS_OFFSET = 144
+LONGEST_OFFSET = 148
 
 
 def without_simulation() -> dict[str, str]:
@@ -39,7 +41,8 @@ class Hardware:
         with open(self.path, "wb") as file:
             file.truncate(FILE_BYTES)
         os.chmod(self.path, 0o666)
-        os.environ.update(NODEDB_HARDWARE=self.path, LD_PRELOAD=library)
+        self.environment = {"NODEDB_HARDWARE": self.path, "LD_PRELOAD": library}
+        os.environ.update(self.environment)
 
     def _write(self, offset: int, data: bytes) -> None:
         with open(self.path, "r+b") as file:
@@ -65,6 +68,16 @@ class Hardware:
             yield
         finally:
             self._write(SEEMS_IDLE_OFFSET, struct.pack("=I", 0))
+
+    def set_hung(self, is_hung: bool) -> None:
+        self._write(HANGS_OFFSET, struct.pack("=I", is_hung))
+
+    def take_longest_wait_us(self) -> int:
+        """Return the longest delay of a write or an fsync since the previous call."""
+        with open(self.path, "rb") as file:
+            longest_us: int = struct.unpack("=I", os.pread(file.fileno(), 4, LONGEST_OFFSET))[0]
+        self._write(LONGEST_OFFSET, bytes(4))
+        return longest_us
 
     def add_delay_lines(self, ports: Iterable[int]) -> None:
         """Send the servers' new connections to these ports through delay lines."""
