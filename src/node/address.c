@@ -56,6 +56,13 @@
 #define TURN_MIN_MS 2000
 #define TURN_MAX_MS 16000
 
+/* A detour (transport/detour.h) does not count, because it works with any address. */
+static bool has_link(const Node *n, const NodePeer *p)
+{
+	return p != NULL && p->up &&
+		   (n->transport->ops->via == NULL || n->transport->ops->via(n->transport, p->node) == 0);
+}
+
 static uint64_t tick_after_ms(const Node *n, uint32_t ms)
 {
 	return n->tick + 1 + ms / (n->config.tick_ms > 0 ? n->config.tick_ms : 1);
@@ -185,7 +192,7 @@ static void take_word(Node *n, const MemberWord *w, bool own)
 	if (known == NULL)
 		known = &a->words[a->n_words++];
 	*known = *w;
-	if (node__connected(n, w->node))
+	if (has_link(n, node__peer(n, w->node)))
 		return;
 	if (strcmp(w->address, m.address) != 0)
 		node__log(n, 1, "node %u has a new address %s (previously %s)", w->node, w->address,
@@ -233,7 +240,7 @@ const char *node__address_to_try(const Node *n, const WireMember *m, const NodeP
 
 	if (w == NULL || strcmp(w->address, m->address) == 0)
 		return m->address;
-	if (p->up && p->told)
+	if (has_link(n, p) && p->told)
 		return p->address;
 	return n->addresses.by_word ? w->address : m->address;
 }
@@ -258,7 +265,8 @@ static void query_absent_members(Node *n, bool all_here)
 	if (put_words(n, &question))
 	{
 		for (uint32_t i = 0; i < n->n_peers; i++)
-			if (n->peers[i].wanted && !n->peers[i].up && n->peers[i].node < n->config.self)
+			if (n->peers[i].wanted && !has_link(n, &n->peers[i]) &&
+				n->peers[i].node < n->config.self)
 				query_address(n, n->peers[i].address, &question);
 		for (uint32_t i = 0; !all_here && i < a->n_places; i++)
 			query_address(n, a->places[i], &question);
@@ -277,11 +285,12 @@ static void search_absent_members(Node *n)
 	{
 		const NodePeer *p = &n->peers[i];
 		const MemberWord *w = find_word(n, p->node);
+		bool is_linked = has_link(n, p);
 		WireMember m;
 
-		connected += p->wanted && p->up;
-		away += p->wanted && !p->up;
-		lost |= p->wanted && !p->up && w != NULL && find_member(n, p->node, &m) &&
+		connected += p->wanted && is_linked;
+		away += p->wanted && !is_linked;
+		lost |= p->wanted && !is_linked && w != NULL && find_member(n, p->node, &m) &&
 				strcmp(w->address, m.address) != 0;
 	}
 	if (lost && n->tick >= a->turn_tick)

@@ -23,6 +23,7 @@
 #define KEEPALIVE_DEFAULT_MS 1000
 #define SEND_QUEUE_DEFAULT_BYTES (64U << 20)
 #define DRAIN_DEFAULT_MS 100
+#define REFUSAL_MS 10000 /* a refusal counts this long; the dialer tries again sooner */
 
 /* ---- helpers for the other files ---- */
 
@@ -344,6 +345,9 @@ static void tcp_link(Transport *t, NdNodeId id, TransportLink *out)
 
 	out->protection = peer != NULL ? tcp__protection((Tcp *) t, peer) : TRANSPORT_NOT_CONNECTED;
 	out->grpc = out->protection != TRANSPORT_NOT_CONNECTED && peer->active->carrier != NULL;
+	out->refused = peer != NULL && peer->active == NULL && peer->refused_at != 0 &&
+				   ((Tcp *) t)->now - peer->refused_at < REFUSAL_MS;
+	out->via = 0;
 	snprintf(out->problem, sizeof out->problem, "%s",
 			 peer != NULL && out->protection == TRANSPORT_NOT_CONNECTED ? peer->problem : "");
 }

@@ -264,6 +264,7 @@ struct Peer
 	int64_t dial_ms; /* for one attempt */
 	uint64_t told;	 /* hash of the last logged connection error, or 0 */
 	int64_t told_at;
+	int64_t refused_at; /* of the last refusal by either side since it was connected, or 0 */
 	char problem[TRANSPORT_PROBLEM_BYTES]; /* the last failure since it was connected */
 	char address[ADDRESS_BYTES];
 };

@@ -58,6 +58,7 @@ static void report_peer_up(Tcp *tcp, Peer *peer, uint32_t incarnation)
 		peer->incarnation_seen = incarnation;
 	peer->redial_ms = peer->dial_ms = 0;
 	peer->told = 0;
+	peer->refused_at = 0;
 	peer->problem[0] = '\0';
 	peer->up_told = true;
 	if (tcp->callbacks.peer_up != NULL)
@@ -121,8 +122,11 @@ void tcp__peer_note_problem(Tcp *tcp, const Conn *c, const char *why)
 {
 	Peer *peer = c->peer != NULL ? c->peer : tcp__peer_find(tcp, c->claimed_node);
 
-	if (peer != NULL)
-		snprintf(peer->problem, sizeof peer->problem, "%s", why);
+	if (peer == NULL)
+		return;
+	snprintf(peer->problem, sizeof peer->problem, "%s", why);
+	if (peer->active == NULL || peer->active == c)
+		peer->refused_at = tcp->now;
 }
 
 /* Log a connection failure, but rarely, because the peer may be down for weeks. */

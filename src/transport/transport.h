@@ -64,6 +64,8 @@ typedef struct TransportLink
 {
 	TransportProtection protection;
 	bool		grpc;			/* the link is up and uses gRPC */
+	bool		refused;		/* there is no link, and one side has recently refused the other */
+	NdNodeId	via;			/* the node that forwards the frames instead of this link (detour.h); 0: none */
 	char		problem[TRANSPORT_PROBLEM_BYTES];	/* why the last attempt failed or was refused; empty while connected */
 } TransportLink;
 
@@ -121,6 +123,7 @@ typedef struct TransportOps
 	/* The following are NULL in all transports but TCP. */
 	void		(*set_trust)(Transport *t, const TransportTrust *trust);	/* copies; cheap if nothing has changed */
 	void		(*link)(Transport *t, NdNodeId peer, TransportLink *out);
+	NdNodeId	(*via)(Transport *t, NdNodeId peer);	/* TransportLink.via; NULL in all transports but detour.c */
 } TransportOps;
 
 struct Transport

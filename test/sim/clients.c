@@ -412,7 +412,7 @@ static Host *choose_probe(Sim *s, NdGroupId *group)
 		{
 			Host	   *h = &s->hosts[members->members[i].node];
 
-			if (h->up && !disputes_excused(h) && !witness_is(h) && host_raft(h, *group) != NULL && !(s->probed[*group] & 1u << h->id) && (!sim_sequencer(s, *group) || node_data_groups(h->node) > 1))
+			if (h->up && !disputes_excused(h) && !lasting_is_sick(h) && !witness_is(h) && host_raft(h, *group) != NULL && !(s->probed[*group] & 1u << h->id) && (!sim_sequencer(s, *group) || node_data_groups(h->node) > 1))
 				return h;
 		}
 	return NULL;
@@ -525,7 +525,7 @@ static void start(Sim *s, Client *c)
 	}
 	s->operations++;
 	begin(c, h, group);
-	if (!c->probe && nd_random_below(&s->client_rng, 5) == 0)
+	if (c->probe ? lasting_wants_read(s) && !sim_sequencer(s, group) : nd_random_below(&s->client_rng, 5) == 0)
 		begin_read(s, c, h);
 	else if (c->probe ? sim_sequencer(s, group) : s->o.sequencer && sim_chance(&s->client_rng, s->o.several) && node_data_groups(h->node) > 1)
 		begin_several(s, c, h);

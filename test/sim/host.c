@@ -625,7 +625,7 @@ void host_start(Host *h)
 	row_locks_host_started(h);
 	calls_host_started(h);
 	net_init_transport(h);
-	node_set_transport(h->node, &h->transport.base);
+	node_set_transport(h->node, detours_host_started(h));
 	for (NdNodeId id = 1; id < s->next_id; id++)
 		if (id != h->id && s->hosts[id].exists)
 			member_of(&s->hosts[id], &seeds[n_seeds++]);
@@ -651,6 +651,7 @@ void host_crash(Host *h, bool silent)
 	row_locks_host_stopped(h);
 	calls_host_stopped(h);
 	node_destroy(h->node);
+	detours_host_stopped(h);
 	store_close(h->store);
 	h->node = NULL;
 	h->store = NULL;
@@ -717,10 +718,10 @@ static void peer_up(Host *h, NdNodeId peer, uint64_t session)
 	if (!net_session(h->sim, h->id, peer, session))
 		return;
 	if (h->told[peer])
-		node_peer_down(h->node, peer);
+		h->link_callbacks.peer_down(h->link_callbacks.ctx, peer);
 	h->told[peer] = session;
 	sim_trace(h->sim, T_PEER_UP, h->id, peer, h->sim->hosts[peer].incarnation, 0, 0, 0);
-	node_peer_up(h->node, peer, h->sim->hosts[peer].incarnation);
+	h->link_callbacks.peer_up(h->link_callbacks.ctx, peer, h->sim->hosts[peer].incarnation);
 	host_kick(h);
 }
 
@@ -730,7 +731,7 @@ static void peer_down(Host *h, NdNodeId peer, uint64_t session)
 		return;
 	h->told[peer] = 0;
 	sim_trace(h->sim, T_PEER_DOWN, h->id, peer, 0, 0, 0, 0);
-	node_peer_down(h->node, peer);
+	h->link_callbacks.peer_down(h->link_callbacks.ctx, peer);
 	host_kick(h);
 }
 
@@ -811,7 +812,7 @@ static void look_after(Host *h)
 	look_at_configurations(h);
 	if (!h->disk_scheduled && memvfs_job(h->disk, &bytes))
 	{
-		uint64_t	delay = sim_spread(&s->rng, s->o.flush_us);
+		uint64_t	delay = lasting_flush_us(h, sim_spread(&s->rng, s->o.flush_us));
 
 		if (sim_chance(&s->rng, s->o.flush_spike))
 			delay += sim_spread(&s->rng, 300 * SIM_MS);
@@ -834,6 +835,7 @@ static void tick(Host *h)
 	for (h->ticks_missed++; h->ticks_missed > 0; h->ticks_missed--)
 	{
 		h->ticks++;
+		detours_tick(h);
 		node_tick(h->node);
 	}
 }
@@ -868,7 +870,7 @@ void host_event(Host *h, const SimEvent *e)
 			if (!net_take_frame(s, e))
 				break;
 			sim_trace(s, T_FRAME, h->id, e->a, e->len, nd_checksum(e->data, e->len, 0), 0, 0);
-			node_frame(h->node, (NdNodeId) e->a, e->data, e->len);
+			h->link_callbacks.frame(h->link_callbacks.ctx, (NdNodeId) e->a, e->data, e->len);
 			host_kick(h);
 			break;
 		case EV_PEER_UP:
@@ -878,6 +880,11 @@ void host_event(Host *h, const SimEvent *e)
 			peer_down(h, (NdNodeId) e->a, e->b);
 			break;
 		case EV_APPLY:
+			if (lasting_stalls_applier(h))
+			{
+				sim_post(s, h->tick_us, EV_APPLY, h->id, 0, 0);
+				break;
+			}
 			h->apply_scheduled = false;
 			apply_some(h);
 			break;

@@ -95,7 +95,8 @@ static NdStatus send_frame(Transport *t, NdNodeId peer, const uint8_t *data, siz
 
 	if (!l->connected)
 		return ND_NOTFOUND;
-	check_sent(h, peer, data, len);
+	if (h->detour == NULL)
+		check_sent(h, peer, data, len);
 	if (l->queued[h->id > peer] + len > s->o.queue_bytes && l->queued[h->id > peer] > 0)
 		return ND_BUSY;
 	if (!s->hosts[peer].up || s->blocked[h->id][peer] || mischief(s, s->o.loss))
@@ -144,7 +145,7 @@ static void no_destroy(Transport *t)
 	(void) t;					/* part of its host */
 }
 
-static const TransportOps sim_transport_ops = {set_peer, remove_peer, send_frame, connected, request, answer, no_fd, no_poll, no_destroy, NULL, NULL};
+static const TransportOps sim_transport_ops = {set_peer, remove_peer, send_frame, connected, request, answer, no_fd, no_poll, no_destroy, NULL, NULL, NULL};
 
 void net_init_transport(Host *h)
 {

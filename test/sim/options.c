@@ -226,4 +226,5 @@ void options_choose(SimOptions *o, uint64_t seed)
 	o->node.eager_offers = nd_checksum(&seed, sizeof seed, 30) % 3 > 0;
 	row_locks_choose(o, seed);
 	witness_choose(o, seed);
+	lasting_choose(o, seed);
 }

@@ -182,6 +182,8 @@ static bool is_cut_off(const Sim *s, NdNodeId a, NdNodeId b, uint64_t stall_us)
 {
 	const Link *link = a < b ? &s->links[a][b] : &s->links[b][a];
 
+	if (lasting_keeps_locks(s))
+		return false;
 	return !link->connected || s->blocked[a][b] || s->blocked[b][a] ||
 		   link->last[0] > s->now + stall_us || link->last[1] > s->now + stall_us;
 }

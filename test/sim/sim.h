@@ -28,6 +28,8 @@
 #define SIM_WITNESS_SEED_FIRST UINT64_C(500000)	/* lower seeds run without a witness */
 #define SIM_LOCK_SEED_FIRST UINT64_C(1000000)	/* lower seeds run without row and table locks */
 #define SIM_CALL_SEED_FIRST UINT64_C(4000000)	/* lower seeds run without calls */
+#define SIM_LASTING_SEED_FIRST UINT64_C(5000000)
+#define SIM_LASTING_SEED_LAST UINT64_C(5999999)
 
 #define SIM_MS 1000ull			/* virtual time is in microseconds */
 #define SIM_S 1000000ull
@@ -143,6 +145,7 @@ typedef struct SimOptions
 	NdRandom	past_rng;
 	bool		leases;			/* clients read by leases, too */
 	bool		row_locks;		/* the hosts run the lock service (row_locks.c) */
+	bool		lasting;		/* the hosts use detours, and some faults do not end by themselves (lasting.c) */
 	NdNodeId	witness;		/* this host has no tables (witness.c); 0: all have */
 	/* driver */
 	NodeConfig	node;
@@ -424,6 +427,9 @@ struct Host
 	Store	   *store;
 	Node	   *node;
 	SimTransport transport;
+	TransportCallbacks link_callbacks;	/* of `transport`: the driver's, or the detour's */
+	Transport  *detour;			/* NULL without lasting faults */
+	SimTransport checked_transport;	/* between the driver and the detour */
 	bool		work_scheduled;
 	uint64_t	linger_end;		/* until then a flush waits; 0: none does */
 	bool		disk_scheduled;
@@ -598,6 +604,33 @@ typedef struct Past
 	uint64_t	step_at;		/* it is put back then; and then it has to have found out */
 } Past;
 
+/* Links come first. */
+typedef enum LastingKind
+{
+	LASTING_SILENT_LINK,
+	LASTING_ONE_WAY_LINK,
+	LASTING_CLOSED_LINK,
+	LASTING_STALLED_APPLIER,
+	LASTING_SLOW_DISK,
+	LASTING_KINDS
+} LastingKind;
+
+typedef struct Lasting
+{
+	bool		is_active;
+	LastingKind kind;
+	NdNodeId	node;
+	NdNodeId	other;			/* the other end of the link */
+	bool		is_closed;		/* the transport has closed the link */
+	uint64_t	began_us;
+	uint64_t	change_us;		/* during the other faults: when the link next fails or recovers */
+	uint32_t	episodes;		/* begun so far */
+	uint64_t	crashes;		/* Sim.crashes when the episode began */
+	uint64_t	progress_us;	/* when the last probe committed */
+	uint32_t	probes;			/* the number of bits in Sim.probed, and Sim.reads, at that time */
+	uint64_t	reads;
+} Lasting;
+
 struct Sim
 {
 	uint64_t	seed;
@@ -671,6 +704,7 @@ struct Sim
 	bool		tied;			/* the strange host was one of two voters */
 	uint64_t	strange_behind[SIM_GROUPS_MAX];	/* entries from there on may be trouble */
 	Past		past;
+	Lasting		lasting;
 	uint64_t	put_back;
 	uint32_t	wanted_groups;	/* data groups: as the operator said last */
 	uint32_t	reached_groups;	/* made by any host */
@@ -682,7 +716,7 @@ typedef enum TraceOp
 	T_TICK, T_WORK, T_SEND, T_DROP, T_FRAME, T_PEER_UP, T_PEER_DOWN, T_DISK, T_DELIVER, T_REFUSE, T_APPLY, T_DURABLE, T_START, T_CRASH,
 	T_PAUSE, T_BLOCK, T_UNBLOCK, T_BREAK, T_FSYNC_ERROR, T_PROPOSE, T_PROPOSE_FAILED, T_FORGET, T_READ, T_READ_DONE, T_ACK, T_ADD, T_REMOVE,
 	T_TRANSFER, T_LATE, T_LEADER, T_NODE_FAILED, T_PHASE, T_LOG, T_AUDIT, T_INJURY, T_GIVE_UP, T_FULL, T_SPACE, T_CLOCK, T_COPY,
-	T_SEED, T_EXCHANGE, T_PLANT, T_GROW, T_DISPUTED, T_QUARANTINE, T_PUT_BACK
+	T_SEED, T_EXCHANGE, T_PLANT, T_GROW, T_DISPUTED, T_QUARANTINE, T_PUT_BACK, T_LASTING, T_LASTING_END
 } TraceOp;
 
 /* What all runs of this process met. */
@@ -859,6 +893,24 @@ void		calls_host_started(Host *h);
 void		calls_host_stopped(Host *h);
 void		calls_work(Host *h);	/* before node_work() */
 bool		calls_settled(const Sim *s, char *why, size_t why_len);
+
+/* ---- detours.c ---- */
+Transport  *detours_host_started(Host *h);	/* returns the driver's transport, in all runs */
+void		detours_host_stopped(Host *h);
+void		detours_tick(Host *h);
+uint32_t	detours_silence_ticks(const Sim *s);
+
+/* ---- lasting.c ---- */
+void		lasting_choose(SimOptions *o, uint64_t seed);
+void		lasting_chaos(Sim *s);	/* regularly during the chaos, and at its end */
+bool		lasting_begin(Sim *s);	/* the cluster has settled. false: no episode is left */
+void		lasting_watch(Sim *s);	/* regularly during an episode */
+bool		lasting_is_sick(const Host *h);
+bool		lasting_stalls_applier(const Host *h);
+uint64_t	lasting_flush_us(const Host *h, uint64_t usual_us);
+bool		lasting_wants_read(const Sim *s);	/* before the next probe */
+bool		lasting_keeps_locks(const Sim *s);	/* this run's broken link is no excuse for a lost lock */
+void		lasting_peer_down(Host *h, NdNodeId peer);
 
 /* ---- faults.c ---- */
 void		faults_init(Sim *s);

@@ -104,6 +104,8 @@ static const struct
 	[T_DISPUTED] = {"disputed", {"of", "counter", "outcome", "strike"}},
 	[T_QUARANTINE] = {"quarantine", {"strikes"}},
 	[T_PUT_BACK] = {"disk put back", {"last"}},
+	[T_LASTING] = {"lasting fault", {"kind", "other"}},
+	[T_LASTING_END] = {"lasting fault ends", {0}},
 	[T_AUDIT] = {"audit", {"group", "index", "disks", "voters"}},
 };
 
@@ -297,14 +299,25 @@ static void phase_event(Sim *s)
 	{
 		check_logs(s);
 		past_keep(s);
+		lasting_chaos(s);
 		if (s->now >= s->phase_end)
 			phase_enter(s, PHASE_HEAL);
+	}
+	else if (s->phase == PHASE_HEAL && s->lasting.is_active)
+	{
+		lasting_watch(s);
+		s->phase_end = s->now + HEAL_US;
 	}
 	else if (s->phase == PHASE_HEAL)
 	{
 		check_logs(s);
 		if (check_converged(s, why, sizeof why) && calls_settled(s, why, sizeof why))
-			phase_enter(s, past_begin(s) ? PHASE_PAST : PHASE_DONE);
+		{
+			if (!lasting_begin(s))
+				phase_enter(s, past_begin(s) ? PHASE_PAST : PHASE_DONE);
+			else if (!s->lasting.is_active && s->now >= s->phase_end)
+				sim_fail(s, "detour", "a stream has not returned to its link %.0f s after healing", (double) HEAL_US / SIM_S);
+		}
 		else if (s->now >= s->phase_end)
 			sim_fail(s, "liveness", "not settled %.0f s after healing: %s", (double) HEAL_US / SIM_S, why);
 	}

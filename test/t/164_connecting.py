@@ -15,7 +15,6 @@ import threading
 
 from harness import equal, fails, long_program, main, poll, setup, skip, test
 import endpoints
-import pq
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "clients"))
 import documented  # noqa: E402
@@ -146,20 +145,6 @@ def haproxy_ends_a_statement_that_a_silent_node_never_receives(c):
         with documented.silence(c, programs.visit(session)):
             session.send("SELECT 1")
             fails("08006", session.result, 60)
-    await_all_ready(c)
-
-
-@test
-def a_node_that_reaches_a_majority_but_not_the_leader_is_not_ready(c):
-    started(c)
-    with documented.partition(c, 3, others=[1]):
-        def lacks_leader():
-            c.lead(1, 1)
-            return endpoints.ask(c, 3, "/ready").body.startswith("no_leader")
-        poll("node 3 reports no_leader", lacks_leader)
-        error = fails("08006", pq.Connection, "%s user=app password=%s"
-                      % (c.dsn(3), documented.PASSWORD), 60)
-        assert "cannot reach a leader" in str(error), error
     await_all_ready(c)
 
 

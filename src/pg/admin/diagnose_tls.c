@@ -65,11 +65,15 @@ void node_keys_show_status(StringInfo out)
 							 " because its name and address are longer than %d bytes in total; "
 							 "shorten the name with nodedb.rename_node()",
 							 WIRE_MEMBER_TEXT_MAX);
-		if (node_keys->links[i].grpc)
+		if (node_keys->links[i].via != 0)
+			appendStringInfo(
+				out, "\n  the link to node %u does not work, so messages go through node %u",
+				m->node, node_keys->links[i].via);
+		else if (node_keys->links[i].grpc)
 			appendStringInfo(out, "\n  the link to node %u uses gRPC", m->node);
 		else if (s->member_connected[i] && m->node != s->self && nodedb_transport == TRANSPORT_GRPC)
 			appendStringInfo(out, "\n  the link to node %u uses TCP", m->node);
-		if (!s->member_connected[i] && node_keys->links[i].problem[0] != '\0')
+		if (node_keys->links[i].problem[0] != '\0')
 			appendStringInfo(out, "\n  no link to node %u: %s", m->node,
 							 node_keys->links[i].problem);
 	}

@@ -31,6 +31,7 @@
 #include "postmaster/postmaster.h"
 #include "storage/proc.h"
 #include "state/applier/stuck.h"
+#include "state/member/node_keys.h"
 #include "state/worker/workers.h"
 #include "utils/backend_status.h"
 #include "utils/memutils.h"
@@ -246,7 +247,7 @@ static uint32 *times_asked(NdNodeId node)
  * Choose the connected voter that was asked least often, so that every voter is tried. Among those,
  * prefer the one that leads the fewest groups. `leaving` selects the members that are leaving the
  * cluster: one of them may be the last eligible donor, and then it stays until the copy is done
- * (node/donors.c).
+ * (node/donors.c). A copy needs a direct link.
  */
 static const NodeMember *choose_donor(bool leaving)
 {
@@ -257,7 +258,7 @@ static const NodeMember *choose_donor(bool leaving)
 		const NodeMember *m = &nodedb_shared->members[i];
 
 		if (m->node == nodedb_shared->self || m->role != RAFT_VOTER || m->leaving != leaving ||
-			m->witness || !nodedb_shared->member_connected[i])
+			m->witness || !nodedb_shared->member_connected[i] || node_keys->links[i].via != 0)
 			continue;
 		if (best == NULL || *times_asked(m->node) < *times_asked(best->node) ||
 			(*times_asked(m->node) == *times_asked(best->node) &&

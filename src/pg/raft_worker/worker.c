@@ -35,6 +35,7 @@
 #include "node/address.h"
 #include "node/attributes.h"
 #include "node/copy_checkpoint.h"
+#include "transport/detour.h"
 
 #include "util/activity.h"
 #include "state/member/health.h"
@@ -139,6 +140,7 @@ static Transport *
 open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *listen, bool is_new_member)
 {
 	TransportConfig config;
+	DetourConfig detour = {.create_links = transport_tcp_create};
 	TransportCallbacks callbacks;
 	Transport  *t = NULL;
 	char		error[512] = "";
@@ -169,7 +171,10 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	callbacks.removed = on_removed;
 	callbacks.answer = command_answer;
 	callbacks.log = raft_worker_log;
-	status = transport_tcp_create(&config, &callbacks, &t, error, sizeof(error));
+	/* A detour should be in place before an election starts, and before the silent link is closed. */
+	detour.stall_ticks = Max(120, Min(nodedb_election_timeout / 2, (int) config.keepalive_ms)) / TICK_MS;
+	detour.silence_ticks = 2 * config.keepalive_ms / TICK_MS;
+	status = detour_create(&detour, &config, &callbacks, &t, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR,
 				(errcode(nodedb_sqlstate(status)),
@@ -769,6 +774,8 @@ loop(MemoryContext message_context)
 		{
 			/* After a stall the missed ticks are not made up for: peers' words that came meanwhile stand in the queue just polled. */
 			next_tick = now + TICK_MS;
+			if (rw.transport)
+				detour_tick(rw.transport);
 			if (rw.node)
 			{
 				node_tick(rw.node);
