@@ -7,7 +7,7 @@ import contextlib
 import subprocess
 from pathlib import Path
 
-from harness import Cluster, equal, long_test, main, poll, setup, test
+from harness import Cluster, equal, fixture, long_test, main, poll, setup, test
 import replicas
 from cluster import BIN
 from scenario import (SECONDS, Session, local, make, release, same_schema, stop_applier, stopped,
@@ -26,6 +26,7 @@ UNRELATED = ("SET lock_timeout = '20s'; CREATE TABLE n (id serial PRIMARY KEY, v
              " ALTER TABLE n RENAME TO m; DROP TABLE m CASCADE")
 
 
+@fixture
 def create_objects(c):
     make(c, GATE % c.dir + "; CREATE SCHEMA early; CREATE TABLE other (id int);" + "".join(
         "CREATE TABLE t%d (id int, n int); INSERT INTO t%d VALUES (1, 1), (2, 2);" % (i, i)
@@ -74,7 +75,6 @@ def waits_for_build(c, command, outcome="ok", settings=()):
 
 @test
 def unrelated_changes_commit_during_a_build(c):
-    create_objects(c)
     runs_beside(c, BUILD, 1, "DROP INDEX built")
     runs_beside(c, BUILD, 3, "DROP INDEX built")
     runs_beside(c, "ALTER TABLE t1 ADD CONSTRAINT k CHECK (gate(n) > 0)", 1,
