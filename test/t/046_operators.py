@@ -245,6 +245,7 @@ def any_node_removes_one_and_that_one_hears_of_it(c):
     new = c.new_server()
     error = fails("28000", c.join, new, None, "node3")
     equal("SELECT nodedb.remove_node(3)" in str(error), True, str(error))
+    c.execute(3, "CREATE TABLE measured (id int); SELECT pg_relation_size('measured')")
     c.stop(3)
     leader = poll("a leader", lambda: c.leader(0, 1) in (1, 2) and c.leader(0, 1))
     caller = 3 - leader                 # the one that does not lead group 0
@@ -253,6 +254,9 @@ def any_node_removes_one_and_that_one_hears_of_it(c):
     names = "SELECT string_agg(name, ',' ORDER BY name) FROM nodedb.nodes"
     for node in (1, 2):
         poll("node 3 is gone", lambda: c.value(node, names) == "node1,node2")
+    error = fails("55000", c.execute, 1, "SELECT FROM measured WHERE ctid < '(1,0)'")
+    equal("no longer knows which sizes" in error.detail, True, error.detail)
+    c.execute(1, "DROP TABLE measured")
     c.start(3)
     says(c, 3, "REMOVED from its cluster")
     equal(metric(c, 3, "nodedb_removed"), 1)

@@ -7,7 +7,7 @@ the branch's process. 188_remote_failures.py and 132_day_sharded.py stop whole n
 import os
 import signal
 
-from harness import equal, fails, main, poll, setup, test
+from harness import equal, fails, long_test, main, poll, setup, test
 from lock_sessions import Sessions
 import replicas
 from scenario import make
@@ -360,6 +360,7 @@ def batches_of_pages_stay_on_one_node(c):
               " (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 291) i)")
     for node, other in REPLICAS[:2], REPLICAS[1:]:
         c.execute(other, "SELECT nodedb.reset_ctids('item')")
+        c.execute(node, "SELECT pg_relation_size('item')")
         equal(len(c.execute(node, batch % (0, 1)) + c.execute(node, batch % (1, 999))), ROWS)
         for statement in batch % (0, 1), batch % (1, 999), listed:
             fails("55000", c.execute, other, statement)
@@ -369,6 +370,7 @@ def batches_of_pages_stay_on_one_node(c):
 
 SIZE = "SELECT pg_relation_size('paged') / 8192"
 RELPAGES = "SELECT relpages FROM pg_class WHERE relname = 'paged'"
+RESET = "SELECT nodedb.reset_ctids('paged')"
 BATCH = "SELECT id FROM paged WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
 
 
@@ -405,18 +407,13 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             c.execute(1, SIZE)
             equal(count_by_pages(session, pages), 40)
             fails("55000", session.execute, BATCH % (0, 1))
-        c.execute(3, "SELECT nodedb.reset_ctids('paged')")
+        c.execute(2, RESET)
         c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
         equal(count_by_pages(session, pages), 40)
         if c.value(HERE, SIZE) == pages:
             equal(count_by_pages(session, pages), 40)
         else:
             fails("55000", session.execute, BATCH % (0, 1))
-        c.pause(HERE)
-        try:
-            equal(count_by_pages(session, pages), 40)
-        finally:
-            c.resume(HERE)
 
 
 @test
@@ -442,6 +439,85 @@ def relpages_from_another_node_is_refused(c):
             session.execute("ANALYZE paged")
             pages = session.value(RELPAGES)
             equal(count_by_pages(session, pages), 40)
+
+
+def check_refused(c, cause):
+    error = fails("55000", c.execute, 2, BATCH % (0, 1))
+    equal(cause in error.detail, True, error.detail)
+
+
+def check_accepted(c):
+    equal(len(c.execute(2, BATCH % (0, 99))), 40)
+
+
+@test
+def a_size_from_a_failed_node_is_refused(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, SIZE)
+    c.kill(1)
+    check_refused(c, "Node 1 does not answer")
+    c.start(1)
+    c.wait_caught_up()
+    check_refused(c, "Node 1 no longer knows")
+    c.execute(2, RESET)
+    check_accepted(c)
+    create_uneven_table(c)
+    check_accepted(c)
+
+
+@long_test
+def only_a_loop_that_measured_here_outlasts_another_node(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(2, SIZE)
+    c.execute(1, SIZE)
+    check_refused(c, "size on node 1")
+    c.pause(1)
+    try:
+        check_refused(c, "Node 1 does not answer")
+        c.execute(2, SIZE)
+        check_accepted(c)
+    finally:
+        c.resume(1)
+    c.kill(1)
+    check_accepted(c)
+    c.start(1)
+    c.wait_caught_up()
+    check_accepted(c)
+
+
+@long_test
+def a_displaced_size_is_refused(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, SIZE)
+    # Each pair of a role and a table takes a note. A role displaces its own notes first.
+    c.execute(1, "CREATE SCHEMA flood")
+    c.execute(1, "".join(f"CREATE TABLE flood.t{i} ();" for i in range(150)))
+    c.execute(1, "".join(f"CREATE ROLE flood{i};" for i in range(150)))
+    with c.connect(1) as session:
+        for i in range(150):
+            session.execute(f"SET SESSION AUTHORIZATION flood{i}; SELECT pg_relation_size(oid)"
+                            " FROM pg_class WHERE relnamespace = 'flood'::regnamespace")
+    check_refused(c, "Node 1 no longer knows")
+    c.execute(2, SIZE)
+    check_accepted(c)
+
+
+@test
+def relpages_that_another_node_left_stale_is_refused(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(2, RELPAGES)
+    check_accepted(c)
+    c.execute(1, "VACUUM paged")
+    c.execute(2, RELPAGES)
+    check_refused(c, "VACUUM on node 1")
+    c.execute(2, "ANALYZE paged")
+    check_refused(c, "VACUUM on node 1")
+    c.execute(2, RELPAGES)
+    check_accepted(c)
 
 
 @test

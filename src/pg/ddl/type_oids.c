@@ -26,6 +26,7 @@
 
 #include "hooks.h"
 #include "shmem.h"
+#include "state/replica/size_notes.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -414,7 +415,10 @@ void type_oids_object_access(ObjectAccessType access, Oid catalog, Oid object, i
 							 void *arg)
 {
 	if (access == OAT_POST_CREATE && catalog == TypeRelationId && pending != NULL)
+	{
 		finish_creation(object);
+		size_notes_put_creation(object);
+	}
 	/*
 	 * This is PostgreSQL's own error. Raise it even while the mode is off, because an expression
 	 * that is prepared now could be evaluated while the mode is on.

@@ -18,11 +18,12 @@
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/rel.h"
 
-#define ANSWER_MS 250
-#define SKIP_MS 2500 /* a session leaves out a node for so long after it has not answered */
+#define ANSWER_MS 5000
+#define OPTIONAL_ANSWER_MS 250 /* if the batch can run without the answer */
 #define LOOP_PAUSE_MS 60000
-#define REPLY_BYTES 48
+#define REPLY_BYTES (COUNT_KINDS * 3 * sizeof(uint64))
 
 /* A loop whose bound this session has measured (invariant 3). */
 typedef struct OwnLoop
@@ -32,13 +33,29 @@ typedef struct OwnLoop
 	uint64 active_ms;
 } OwnLoop;
 
-/* In the order of a reply. */
-typedef enum CountKind
+/* What this node knows about the table and the role of a batch. A time of 0 means never. */
+typedef struct Batch
 {
-	COUNT_SIZE,
-	COUNT_RELPAGES,
-	COUNT_KINDS
-} CountKind;
+	Oid relid;
+	uint64 table;
+	uint32 role;
+	BlockNumber pages;
+	BlockNumber relpages;
+	uint64 measured_us;
+	uint64 relpages_set_us;
+	uint64 relpages_read_us;
+	bool has_own_count; /* invariant 4 */
+} Batch;
+
+/* A node's count, which it gave at some time between two readings of this node's clock. */
+typedef struct Count
+{
+	NdNodeId node;
+	CountKind kind;
+	SizeNote note;
+	int64 earliest_us;
+	int64 latest_us;
+} Count;
 
 static HTAB *own_loops = NULL; /* lasts as long as the session */
 
@@ -74,59 +91,13 @@ void tid_pages_estimated(void)
 		size_notes_put((SizeNoteKey){0, size_notes_role_key(), SIZE_NOTE_RELPAGES_READ}, 0);
 }
 
-/* ---- other nodes ---- */
-
-/* The data nodes that can be expected to answer, including this one. */
-static List *list_reachable_nodes(void)
-{
-	List *nodes = NIL;
-
-	if (!cluster_runs_0_7())
-		return NIL;
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		if (!nodedb_shared->members[i].witness && !nodedb_shared->member_health[i].seen.silent)
-			nodes = lappend_int(nodes, (int) nodedb_shared->members[i].node);
-	LWLockRelease(nodedb_shared->status_lock);
-	return nodes;
-}
-
-/* Returns false if the node does not answer (invariant 4). */
-static bool call_node(NdNodeId node, SizeNotesRequest kind, SizeNoteKey key, NdReader *reply)
-{
-	static uint64 skip_until_ms[RAFT_MEMBERS_MAX];
-	static NdNodeId skipped[RAFT_MEMBERS_MAX];
-	static int next_skipped = 0;
-	NodeCall call = {.command = CALL_SIZE_NOTES,
-					 .node = node,
-					 .timeout_ms = ANSWER_MS,
-					 .needs_connection = true};
-	NdBuf *request = mailbox_begin();
-
-	for (int i = 0; i < RAFT_MEMBERS_MAX; i++)
-		if (skipped[i] == node && monotonic_ms() < skip_until_ms[i])
-			return false;
-	nd_buf_u8(request, kind);
-	nd_buf_u64(request, key.table);
-	nd_buf_u32(request, key.role);
-	if (mailbox_call(call, false, reply) == NULL)
-		return true;
-	skipped[next_skipped] = node;
-	skip_until_ms[next_skipped] = monotonic_ms() + SKIP_MS;
-	next_skipped = (next_skipped + 1) % RAFT_MEMBERS_MAX;
-	return false;
-}
-
 void tid_pages_reset(const List *relids)
 {
-	const ListCell *node;
-	const ListCell *table;
-	NdReader reply;
+	const ListCell *cell;
 
-	foreach (node, list_reachable_nodes())
-		foreach (table, relids)
-			(void) call_node((NdNodeId) lfirst_int(node), SIZE_NOTES_RESET,
-							 (SizeNoteKey){size_notes_table_key(lfirst_oid(table))}, &reply);
+	foreach (cell, relids)
+		size_notes_put((SizeNoteKey){size_notes_table_key(lfirst_oid(cell)), 0, SIZE_NOTE_RESET},
+					   0);
 }
 
 /* ---- batches ---- */
@@ -147,86 +118,196 @@ static bool continues_own_loop(Oid relid, BlockNumber bound)
 	return true;
 }
 
-/*
- * When the role last got a count on this node that replaces another node's count of this kind. A
- * query on relpages may be about another table, so it replaces only a size that is older than the
- * ANALYZE or VACUUM before it.
- */
-static uint64 replaced_at_us(SizeNoteKey key, CountKind kind)
+static bool is_after(uint64 own_us, int64 other_us)
 {
-	uint64 measured_us = size_notes_get(key).time_us;
-	uint64 set_us = size_notes_get((SizeNoteKey){key.table, 0, SIZE_NOTE_RELPAGES}).time_us;
-	uint64 read_us = size_notes_get((SizeNoteKey){0, key.role, SIZE_NOTE_RELPAGES_READ}).time_us;
-
-	if (kind == COUNT_RELPAGES)
-		return Max(measured_us, read_us);
-	return read_us >= set_us ? Max(measured_us, set_us) : measured_us;
+	return own_us != 0 && (int64) own_us > other_us;
 }
 
-static void require_pages(Oid relid, NdNodeId node, CountKind kind, uint64 given_pages)
+/* Invariant 2. */
+static bool covers_copy(const Batch *batch, const Count *count, uint64 pages)
 {
-	Relation table = relation_open(relid, NoLock);
-	BlockNumber pages = RelationGetNumberOfBlocks(table);
+	SizeNoteKey key = {batch->table, batch->role, SIZE_NOTE_SUFFICIENT,
+					   (uint64) count->node * COUNT_KINDS + count->kind};
 
+	if (size_notes_get(key).value == count->note.time_us)
+		return true;
+	if (pages < batch->pages)
+		return false;
+	size_notes_put(key, count->note.time_us);
+	return true;
+}
+
+/* After a refusal, the role is known to have a newer count than its own from this node. */
+static bool has_own_count(const Batch *batch)
+{
+	Count read = {nodedb_shared->self, COUNT_RELPAGES,
+				  size_notes_count(batch->table, batch->role, COUNT_RELPAGES)};
+	SizeNote refused = size_notes_get((SizeNoteKey){batch->table, batch->role, SIZE_NOTE_REFUSED});
+	uint64 own_us = batch->measured_us;
+
+	if (read.note.value != SIZE_UNKNOWN && covers_copy(batch, &read, read.note.value))
+		own_us = Max(own_us, read.note.time_us);
+	return own_us > refused.time_us && own_us + SIZE_NOTES_RECENT_US > monotonic_us();
+}
+
+static Batch describe_batch(Oid relid)
+{
+	Batch batch = {relid, size_notes_table_key(relid), size_notes_role_key()};
+	Relation table = relation_open(relid, NoLock);
+	SizeNote size = size_notes_count(batch.table, batch.role, COUNT_SIZE);
+	SizeNote reset = size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RESET});
+
+	batch.pages = RelationGetNumberOfBlocks(table);
+	batch.relpages = (BlockNumber) table->rd_rel->relpages;
 	relation_close(table, NoLock);
-	if (given_pages < pages)
-		ereport(
-			ERROR,
+	batch.measured_us = Max(size.time_us, reset.time_us);
+	batch.relpages_set_us =
+		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
+	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
+	batch.has_own_count = has_own_count(&batch);
+	return batch;
+}
+
+static void refuse_batch(const Batch *batch, const char *cause)
+{
+	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("a page range of table \"%s\" may come from another node", get_rel_name(relid)),
-			 errdetail("Your role has read %s on node %u, where the table had " UINT64_FORMAT
-					   " pages. It has %u pages on this node, so a loop could skip rows.",
-					   kind == COUNT_SIZE ? "the table's size" : "pg_class.relpages", node,
-					   given_pages, pages),
+			 errmsg("a page range of table \"%s\" may come from another node",
+					get_rel_name(batch->relid)),
+			 errdetail("%s The table has %u pages on this node, and a loop that ends earlier would "
+					   "skip rows.",
+					   cause, batch->pages),
 			 errhint("Take the loop's bound from pg_relation_size() on the connection that "
 					 "runs the batches. If the bound does not depend on that size, call "
-					 "nodedb.reset_ctids(%s).",
-					 quote_literal_cstr(relation_qualified_name(relid)))));
+					 "nodedb.reset_ctids(%s) on this node.",
+					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
 }
 
-static void check_counts_of_node(Oid relid, SizeNoteKey key, NdNodeId node)
+/*
+ * Whether the role has got a count on this node since. A query on relpages may be about another
+ * table, so it replaces only a size that is older than the ANALYZE or VACUUM before it.
+ */
+static bool is_replaced(const Batch *batch, const Count *count)
 {
+	uint64 relpages_us = batch->relpages_read_us;
+
+	if (count->kind != COUNT_RELPAGES)
+		relpages_us = relpages_us >= batch->relpages_set_us ? batch->relpages_set_us : 0;
+	return is_after(Max(batch->measured_us, relpages_us), count->latest_us);
+}
+
+/* Invariant 4. No role can have got a count before the table existed. */
+static void check_unknown_count(const Batch *batch, const Count *count)
+{
+	SizeNote created = size_notes_get((SizeNoteKey){batch->table, 0, SIZE_NOTE_CREATED});
+
+	if (batch->has_own_count || is_replaced(batch, count) ||
+		(created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us))
+		return;
+	refuse_batch(batch, psprintf(count->kind == COUNT_RELPAGES
+									 ? "Your role has read pg_class.relpages on node %u."
+									 : "Node %u no longer knows which sizes your role has read.",
+								 count->node));
+}
+
+/* Invariant 1. */
+static void check_known_count(const Batch *batch, const Count *count)
+{
+	if (is_replaced(batch, count) || covers_copy(batch, count, count->note.value))
+		return;
+	size_notes_put((SizeNoteKey){batch->table, batch->role, SIZE_NOTE_REFUSED}, 0);
+	refuse_batch(batch,
+				 psprintf("Your role has read %s on node %u, which gave " UINT64_FORMAT " pages.",
+						  count->kind == COUNT_SIZE ? "the table's size" : "pg_class.relpages",
+						  count->node, count->note.value));
+}
+
+/* Invariant 5. If relpages was set after the role read it, the value that it got is unknown. */
+static void check_own_relpages(const Batch *batch, const Count *command)
+{
+	bool is_set_later = batch->relpages_set_us > batch->relpages_read_us;
+
+	if (!is_after(batch->relpages_read_us, command->earliest_us) ||
+		is_after(batch->measured_us, command->latest_us) ||
+		(!is_set_later && is_after(batch->relpages_set_us, command->latest_us)) ||
+		covers_copy(batch, command, is_set_later ? 0 : batch->relpages))
+		return;
+	refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
+								 "ANALYZE or VACUUM on node %u had not updated it.",
+								 command->node));
+}
+
+static void check_other_node(const Batch *batch, NdNodeId node)
+{
+	NodeCall call = {.command = CALL_SIZE_NOTES,
+					 .node = node,
+					 .timeout_ms = batch->has_own_count ? OPTIONAL_ANSWER_MS : ANSWER_MS,
+					 .needs_connection = true};
+	NdBuf *request = mailbox_begin();
+	uint64 sent_us = monotonic_us();
 	NdReader reply;
 
-	if (!call_node(node, SIZE_NOTES_GET, key, &reply) || nd_reader_left(&reply) != REPLY_BYTES)
-		return;
-	for (CountKind kind = 0; kind < COUNT_KINDS; kind++)
+	nd_buf_u64(request, batch->table);
+	nd_buf_u32(request, batch->role);
+	if (mailbox_call(call, false, &reply) != NULL || nd_reader_left(&reply) != REPLY_BYTES)
 	{
-		SizeNoteKey sufficient = {key.table, key.role, SIZE_NOTE_SUFFICIENT,
-								  (uint64) node * COUNT_KINDS + kind};
-		uint64 pages = nd_read_u64(&reply);
-		uint64 time_us = nd_read_u64(&reply);
-		uint64 age_us = nd_read_u64(&reply);
-		uint64 replaced_us = replaced_at_us(key, kind);
-
-		/* The reply's delay makes the count seem newer, which can only cause a refusal. */
-		if (time_us == 0 || (replaced_us != 0 && replaced_us + age_us > monotonic_us()) ||
-			size_notes_get(sufficient).value == time_us)
-			continue;
-		require_pages(relid, node, kind, pages);
-		size_notes_put(sufficient, time_us);
+		if (!batch->has_own_count)
+			refuse_batch(batch, psprintf("Node %u does not answer, and your role may have read the "
+										 "table's size there.",
+										 node));
+		return;
 	}
+	for (Count count = {node}; count.kind < COUNT_KINDS; count.kind++)
+	{
+		uint64 age_us;
+
+		count.note.value = nd_read_u64(&reply);
+		count.note.time_us = nd_read_u64(&reply);
+		age_us = nd_read_u64(&reply);
+		count.earliest_us = (int64) (sent_us - age_us);
+		count.latest_us = (int64) (monotonic_us() - age_us);
+		if (count.note.time_us == 0)
+			continue;
+		if (count.kind == COUNT_MAINTAINED)
+			check_own_relpages(batch, &count);
+		else if (count.note.value == SIZE_UNKNOWN)
+			check_unknown_count(batch, &count);
+		else
+			check_known_count(batch, &count);
+	}
+}
+
+static void check_batch(Batch batch)
+{
+	Count forgotten = {nodedb_shared->self, COUNT_FORGOTTEN};
+	List *nodes = NIL;
+	const ListCell *node;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (nodedb_shared->members[i].node != nodedb_shared->self &&
+			!nodedb_shared->members[i].witness &&
+			!(batch.has_own_count && nodedb_shared->member_health[i].seen.silent))
+			nodes = lappend_int(nodes, (int) nodedb_shared->members[i].node);
+	LWLockRelease(nodedb_shared->status_lock);
+	foreach (node, nodes)
+		check_other_node(&batch, (NdNodeId) lfirst_int(node));
+	/* This node may be the only one that has seen a member leave. */
+	forgotten.latest_us =
+		(int64) size_notes_count(batch.table, batch.role, COUNT_FORGOTTEN).time_us;
+	check_unknown_count(&batch, &forgotten);
 }
 
 void tid_pages_check(const List *relids, const List *tids)
 {
 	BlockNumber bound = 0;
 	const ListCell *cell;
-	const ListCell *node;
 
-	if (MyBackendType != B_BACKEND)
+	if (MyBackendType != B_BACKEND || !cluster_runs_0_7())
 		return;
 	foreach (cell, tids)
 		bound = Max(bound, ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)));
 	foreach (cell, relids)
-	{
-		Oid relid = lfirst_oid(cell);
-		SizeNoteKey key = {size_notes_table_key(relid), size_notes_role_key(), SIZE_NOTE_MEASURED};
-
-		if (continues_own_loop(relid, bound))
-			continue;
-		foreach (node, list_reachable_nodes())
-			if ((NdNodeId) lfirst_int(node) != nodedb_shared->self)
-				check_counts_of_node(relid, key, (NdNodeId) lfirst_int(node));
-	}
+		if (!continues_own_loop(lfirst_oid(cell), bound))
+			check_batch(describe_batch(lfirst_oid(cell)));
 }

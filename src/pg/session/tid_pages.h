@@ -12,7 +12,13 @@
  *    that a loop on one server would miss too.
  * 3. A session that has measured the table itself asks no node until its loop ends, which is when its
  *    bound decreases or it pauses. A pool may then have given the session to another client.
- * 4. A node that does not answer promptly is left out. Measuring a table sends no message.
+ * 4. A node that does not answer, or that may have given a count that it cannot name, counts as having
+ *    given too small a count. The exception is a role that has got its count on this node within a
+ *    day, so that another node's failure does not end a loop that has measured here.
+ * 5. ANALYZE and VACUUM reach other nodes late or never. A relpages that the role has read here in
+ *    the meantime must cover this copy, because it would have been exact on one server.
+ * 6. nodedb.reset_ctids() counts as a measurement by all roles on its node.
+ * 7. Measuring a table sends no message.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
@@ -29,9 +35,9 @@
 extern void tid_pages_measured(Oid relid, uint64 pages, bool is_exact);
 /* Note that the client reads pg_class.relpages. */
 extern void tid_pages_estimated(void);
-/* Raise 55000 by invariant 1. The tables are local and locked. `tids` has the known bounds. */
+/* Raise 55000 by invariants 1, 4 and 5. The tables are local and locked. `tids` has the known bounds. */
 extern void tid_pages_check(const List *relids, const List *tids);
-/* Make all nodes disregard the counts that they have given out for these tables. */
+/* Invariant 6. */
 extern void tid_pages_reset(const List *relids);
 
 #endif

@@ -324,7 +324,7 @@ static void note_relpages(const VacuumStmt *command)
 	CommandCounterIncrement();
 	foreach (cell, tables_of(command))
 		if (lfirst_oid(cell) >= FirstNormalObjectId)
-			size_notes_put_relpages(lfirst_oid(cell));
+			size_notes_put_relpages(lfirst_oid(cell), true);
 }
 
 void remote_analyze_utility(UtilityCall *call)
@@ -468,7 +468,7 @@ void statistics_execute_request(StringInfo body)
 		analyze_for_request(rel);
 		rights_back(&rights);
 		CommandCounterIncrement();
-		size_notes_put_relpages(relid);
+		size_notes_put_relpages(relid, false);
 	}
 	relation_close(rel, NoLock);
 }

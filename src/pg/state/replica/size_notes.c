@@ -8,14 +8,15 @@
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
+#include "access/xact.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
 #include "storage/spin.h"
+#include "utils/timestamp.h"
 
 #define SET_COUNT 512
 #define SET_ENTRIES 16
-#define EXPIRY_US ((uint64) USECS_PER_DAY)
-#define REQUEST_BYTES 13
+#define REQUEST_BYTES 12
 
 typedef struct NoteEntry
 {
@@ -25,7 +26,8 @@ typedef struct NoteEntry
 
 typedef struct NoteSet
 {
-	slock_t lock; /* a leaf; any process may write the entries under it */
+	slock_t lock;		 /* a leaf; any process may write the other fields under it */
+	uint64 forgotten_us; /* invariant 2 */
 	NoteEntry entries[SET_ENTRIES];
 } NoteSet;
 
@@ -46,6 +48,7 @@ void size_notes_shmem_init(void *at, bool found)
 	memset(sets, 0, size_notes_shmem_size());
 	for (int i = 0; i < SET_COUNT; i++)
 		SpinLockInit(&sets[i].lock);
+	size_notes_forget();
 }
 
 /* ---- keys ---- */
@@ -55,7 +58,14 @@ static uint64 hash_name(const char *name, uint64 seed)
 	return hash_bytes_extended((const unsigned char *) name, (int) strlen(name), seed);
 }
 
-/* Only a row type that the cluster has numbered has the same OID on all nodes. */
+/* Only a type that the cluster has numbered has the same OID on all nodes. Others get 0. */
+static uint64 type_key(Oid type)
+{
+	return type >= TYPE_OIDS_FIRST && type <= TYPE_OIDS_LAST
+			   ? (uint64) databases_current_id() << 32 | type
+			   : 0;
+}
+
 uint64 size_notes_table_key(Oid relid)
 {
 	FormData_pg_class form;
@@ -63,8 +73,8 @@ uint64 size_notes_table_key(Oid relid)
 
 	if (!nodedb_pg_class(relid, &form))
 		return 0;
-	if (form.reltype >= TYPE_OIDS_FIRST && form.reltype <= TYPE_OIDS_LAST)
-		return (uint64) databases_current_id() << 32 | form.reltype;
+	if (type_key(form.reltype) != 0)
+		return type_key(form.reltype);
 	name = relation_qualified_name(relid);
 	return name != NULL ? hash_name(name, databases_current_id()) : 0;
 }
@@ -83,11 +93,6 @@ static NoteSet *set_of(const SizeNoteKey *key)
 	return &sets[hash_bytes((const unsigned char *) key, sizeof(*key)) % SET_COUNT];
 }
 
-static bool is_current(SizeNote note, uint64 now_us)
-{
-	return note.time_us != 0 && note.time_us + EXPIRY_US > now_us;
-}
-
 /* Invariant 1. */
 static NoteEntry *choose_entry(NoteSet *set, const SizeNoteKey *key, uint64 now_us)
 {
@@ -104,16 +109,23 @@ static NoteEntry *choose_entry(NoteSet *set, const SizeNoteKey *key, uint64 now_
 			(oldest_of_role == NULL || entry->note.time_us < oldest_of_role->note.time_us))
 			oldest_of_role = entry;
 	}
-	return oldest_of_role != NULL && is_current(oldest->note, now_us) ? oldest_of_role : oldest;
+	if (oldest->note.time_us == 0 || oldest->note.time_us + SIZE_NOTES_RECENT_US < now_us)
+		return oldest;
+	return oldest_of_role != NULL ? oldest_of_role : oldest;
 }
 
 void size_notes_put(SizeNoteKey key, uint64 value)
 {
 	NoteSet *set = set_of(&key);
 	uint64 now_us = monotonic_us();
+	NoteEntry *entry;
 
 	SpinLockAcquire(&set->lock);
-	*choose_entry(set, &key, now_us) = (NoteEntry){key, {value, now_us}};
+	entry = choose_entry(set, &key, now_us);
+	if (memcmp(&entry->key, &key, sizeof(key)) != 0 &&
+		(entry->key.kind == SIZE_NOTE_MEASURED || entry->key.kind == SIZE_NOTE_RELPAGES_READ))
+		set->forgotten_us = Max(set->forgotten_us, entry->note.time_us);
+	*entry = (NoteEntry){key, {value, now_us}};
 	SpinLockRelease(&set->lock);
 }
 
@@ -127,62 +139,96 @@ SizeNote size_notes_get(SizeNoteKey key)
 		if (memcmp(&set->entries[i].key, &key, sizeof(key)) == 0)
 			note = set->entries[i].note;
 	SpinLockRelease(&set->lock);
-	return is_current(note, monotonic_us()) ? note : (SizeNote){0};
+	return note;
 }
 
-void size_notes_put_relpages(Oid relid)
+void size_notes_put_relpages(Oid relid, bool is_by_client)
 {
 	FormData_pg_class form;
+	uint64 table;
 
-	if (nodedb_pg_class(relid, &form) &&
-		(nodedb_relid_is_distributed(relid) || form.relkind == RELKIND_MATVIEW))
-		size_notes_put((SizeNoteKey){size_notes_table_key(relid), 0, SIZE_NOTE_RELPAGES},
-					   (BlockNumber) form.relpages);
+	if (!nodedb_pg_class(relid, &form) ||
+		(!nodedb_relid_is_distributed(relid) && form.relkind != RELKIND_MATVIEW))
+		return;
+	table = size_notes_table_key(relid);
+	size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES}, (BlockNumber) form.relpages);
+	if (is_by_client)
+		size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED}, 0);
 }
 
-/* ---- other nodes' requests ---- */
-
-static void put_count(NdBuf *reply, SizeNote count, uint64 reset_us)
+/* A replayed command has its origin's start time. */
+void size_notes_put_creation(Oid type)
 {
-	if (count.time_us <= reset_us)
-		count = (SizeNote){0};
-	nd_buf_u64(reply, count.value);
-	nd_buf_u64(reply, count.time_us);
-	nd_buf_u64(reply, count.time_us != 0 ? monotonic_us() - count.time_us : 0);
+	int64 delay_us = GetCurrentTimestamp() - GetCurrentStatementStartTimestamp();
+
+	if (type_key(type) != 0)
+		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, Max(delay_us, 0));
+}
+
+void size_notes_forget(void)
+{
+	uint64 now_us = monotonic_us();
+
+	for (NoteSet *set = sets; set < sets + SET_COUNT; set++)
+	{
+		SpinLockAcquire(&set->lock);
+		set->forgotten_us = Max(set->forgotten_us, now_us);
+		SpinLockRelease(&set->lock);
+	}
+}
+
+/* ---- counts ---- */
+
+static uint64 forgotten_until_us(SizeNoteKey key)
+{
+	NoteSet *set = set_of(&key);
+	uint64 time_us;
+
+	SpinLockAcquire(&set->lock);
+	time_us = set->forgotten_us;
+	SpinLockRelease(&set->lock);
+	return time_us;
 }
 
 /* The role has got the noted value only if it has read relpages after that was set. */
-static SizeNote find_relpages_read(uint64 table, uint32 role)
+static SizeNote find_relpages_read(uint64 table, SizeNote read)
 {
 	SizeNote set = size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES});
-	SizeNote read = size_notes_get((SizeNoteKey){0, role, SIZE_NOTE_RELPAGES_READ});
 
-	return set.time_us != 0 && read.time_us >= set.time_us ? (SizeNote){set.value, read.time_us}
-														   : (SizeNote){0};
+	read.value = set.time_us != 0 && read.time_us >= set.time_us ? set.value : SIZE_UNKNOWN;
+	return read;
+}
+
+SizeNote size_notes_count(uint64 table, uint32 role, CountKind kind)
+{
+	SizeNoteKey size = {table, role, SIZE_NOTE_MEASURED};
+	SizeNoteKey read = {0, role, SIZE_NOTE_RELPAGES_READ};
+
+	if (kind == COUNT_SIZE)
+		return size_notes_get(size);
+	if (kind == COUNT_RELPAGES)
+		return find_relpages_read(table, size_notes_get(read));
+	if (kind == COUNT_FORGOTTEN)
+		return (SizeNote){SIZE_UNKNOWN, Max(forgotten_until_us(size), forgotten_until_us(read))};
+	return size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED});
 }
 
 CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 {
-	SizeNoteKey reset = {.kind = SIZE_NOTE_RESET};
-	uint8 request;
+	uint64 table;
 	uint32 role;
-	uint64 reset_us;
 
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
-	request = nd_read_u8(&call->body);
-	reset.table = nd_read_u64(&call->body);
+	table = nd_read_u64(&call->body);
 	role = nd_read_u32(&call->body);
-	if (request == SIZE_NOTES_RESET)
+	for (CountKind kind = 0; kind < COUNT_KINDS; kind++)
 	{
-		size_notes_put(reset, 0);
-		return CALL_OK;
+		SizeNote count = size_notes_count(table, role, kind);
+
+		nd_buf_u64(reply, count.value);
+		nd_buf_u64(reply, count.time_us);
+		nd_buf_u64(reply, monotonic_us() - count.time_us);
 	}
-	if (request != SIZE_NOTES_GET)
-		return CALL_UNSUPPORTED;
-	reset_us = size_notes_get(reset).time_us;
-	put_count(reply, size_notes_get((SizeNoteKey){reset.table, role, SIZE_NOTE_MEASURED}),
-			  reset_us);
-	put_count(reply, find_relpages_read(reset.table, role), reset_us);
 	return CALL_OK;
 }
