@@ -18,6 +18,7 @@
 
 #include "node_internal.h"
 #include "node/placement/replicas_internal.h"
+#include "progress.h"
 #include "routes.h"
 #include "node/placement/sequencer_members.h"
 
@@ -29,7 +30,7 @@
 
 /* ---- sending ---- */
 
-static uint64_t sum_stored_indexes(const Node *n)
+uint64_t node_stored_position(const Node *n)
 {
 	uint64_t sum = 0;
 
@@ -57,7 +58,7 @@ uint32_t node_leads(const Node *n)
 void node_tell_health(Node *n, const WireHealth *own)
 {
 	n->health.reached_before = n->health.reached;
-	n->health.reached = sum_stored_indexes(n);
+	n->health.reached = node_stored_position(n);
 	node_repeat_health(n, own);
 }
 
@@ -69,7 +70,7 @@ void node_repeat_health(Node *n, const WireHealth *own)
 	n->health.catch_up_ms = own->catch_up_ms;
 	if (n->failed != ND_OK)
 		return;
-	h.reached = sum_stored_indexes(n);
+	h.reached = node_stored_position(n);
 	h.leads = node_leads(n);
 	for (uint32_t i = 0; i < n->n_peers; i++)
 	{
@@ -169,7 +170,7 @@ bool node_hears_majority(const Node *n)
 
 bool node_is_behind(const Node *n)
 {
-	uint64_t reached = sum_stored_indexes(n);
+	uint64_t reached = node_stored_position(n);
 
 	for (uint32_t i = 0; i < n->n_peers; i++)
 		if (node__connected(n, n->peers[i].node) && n->peers[i].health.known &&

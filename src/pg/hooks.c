@@ -66,6 +66,7 @@ static UtilityHook *const outer_utility_rows[] = {
 	largeobject_utility,   /* records a large object's new owner, privileges and comment */
 	foreign_utility,	   /* notes COPY and TRUNCATE of foreign tables */
 	maintenance_utility,   /* limits how long a command such as VACUUM blocks the applier */
+	disk_space_utility,	   /* lets DROP and TRUNCATE use the reserve of a full disk */
 	later_utility,
 };
 

@@ -62,6 +62,7 @@ extern UtilityHook advisory_utility;
 extern UtilityHook catalog_guard_utility;
 extern UtilityHook database_utility;
 extern UtilityHook ddl_utility;
+extern UtilityHook disk_space_utility;
 extern UtilityHook drain_exit_utility;
 extern UtilityHook foreign_utility;
 extern UtilityHook index_maintenance_utility;

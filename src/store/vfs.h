@@ -62,6 +62,11 @@ struct Vfs
 NdStatus	vfs_posix_create(Vfs **out);
 int			vfs_posix_fd(Vfs *v);
 uint64_t	vfs_posix_job_us(Vfs *v);	/* how long a job, writes and sync, takes of late: microseconds */
+/* The duration of the last job if the last few took far longer than a working disk needs for their size, and otherwise 0. */
+uint64_t	vfs_posix_slow_job_us(Vfs *v);
+/* The space that allocate() leaves free on a disk of this size. While the reserve is open, it leaves only a quarter of that. */
+uint64_t	vfs_posix_reserve_bytes(uint64_t disk_bytes);
+void		vfs_posix_open_reserve(Vfs *v, bool is_open);
 void		vfs_posix_destroy(Vfs *v);	/* waits for a running job */
 
 #endif

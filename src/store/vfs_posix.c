@@ -39,6 +39,10 @@
 #define SMOOTHING 16
 #define RESERVE_PARTS 20			/* allocate() leaves 1/20 of the disk free */
 #define RESERVE_BYTES_MAX (UINT64_C(1) << 30)	/* ... or this, if it is less */
+#define OPEN_RESERVE_PARTS 4		/* an open reserve shrinks to 1/4 */
+#define SLOW_US 40000				/* a job is slow if it takes this long ... */
+#define SLOW_BYTES_PER_US 10		/* ... in addition to writing at this rate */
+#define SLOW_JOBS 3
 
 struct VfsFile
 {
@@ -65,6 +69,10 @@ typedef struct PosixVfs
 	uint64_t	took_us;		/* the last one */
 	uint64_t	smooth_us;		/* main thread: of recent jobs, times SMOOTHING */
 	uint64_t	least_us;		/* main thread: the least of them */
+	uint64_t	job_bytes;		/* main thread, like the rest: of the pending job */
+	uint32_t	slow_count;		/* consecutive slow jobs, up to SLOW_JOBS */
+	uint64_t	slow_us;
+	bool		reserve_is_open;
 } PosixVfs;
 
 static NdStatus status_of(int error)
@@ -355,15 +363,15 @@ static NdStatus posix_write(Vfs *v, VfsFile *f, uint64_t offset, const void *dat
  * The log leaves a reserve on its disk. A node survives a log that cannot grow, but PostgreSQL panics if it cannot write WAL, and the two often share
  * a disk. Some network file systems report no size.
  */
-static uint64_t free_beyond_reserve(const struct statvfs *disk)
+static uint64_t free_beyond_reserve(const struct statvfs *disk, bool is_open)
 {
 	uint64_t	available = (uint64_t) disk->f_bavail * disk->f_frsize;
-	uint64_t	reserve = (uint64_t) disk->f_blocks * disk->f_frsize / RESERVE_PARTS;
+	uint64_t	reserve = vfs_posix_reserve_bytes((uint64_t) disk->f_blocks * disk->f_frsize);
 
 	if (disk->f_blocks == 0)
 		return UINT64_MAX;
-	if (reserve > RESERVE_BYTES_MAX)
-		reserve = RESERVE_BYTES_MAX;
+	if (is_open)
+		reserve /= OPEN_RESERVE_PARTS;
 	return available > reserve ? available - reserve : 0;
 }
 
@@ -372,7 +380,7 @@ static uint64_t posix_free_bytes(Vfs *v, const char *dir)
 	struct statvfs disk;
 
 	(void) v;
-	return statvfs(dir, &disk) == 0 ? free_beyond_reserve(&disk) : UINT64_MAX;
+	return statvfs(dir, &disk) == 0 ? free_beyond_reserve(&disk, false) : UINT64_MAX;
 }
 
 static NdStatus posix_allocate(Vfs *v, VfsFile *f, uint64_t bytes)
@@ -382,12 +390,11 @@ static NdStatus posix_allocate(Vfs *v, VfsFile *f, uint64_t bytes)
 	uint64_t	at;
 	int			error;
 
-	(void) v;
 	if (posix_size(v, f, &at) != ND_OK)
 		return ND_IO;
 	if (at >= bytes)
 		return ND_OK;
-	if (fstatvfs(f->fd, &disk) == 0 && bytes - at > free_beyond_reserve(&disk))
+	if (fstatvfs(f->fd, &disk) == 0 && bytes - at > free_beyond_reserve(&disk, ((PosixVfs *) v)->reserve_is_open))
 		return ND_FULL;
 	do
 		error = posix_fallocate(f->fd, (off_t) at, (off_t) (bytes - at));
@@ -453,6 +460,9 @@ static NdStatus posix_submit(Vfs *v, const VfsWrite *writes, uint32_t n)
 		return ND_NOMEM;
 	p->writes = writes;
 	p->n_writes = n;
+	p->job_bytes = 0;
+	for (uint32_t k = 0; k < n; k++)
+		p->job_bytes += writes[k].len;
 	p->pending = true;
 	p->was_here = p->least_us < INLINE_US && p->smooth_us < STALL_US * SMOOTHING;
 	if (p->was_here)
@@ -488,6 +498,11 @@ static bool posix_poll(Vfs *v, NdStatus *status)
 	p->pending = false;
 	p->smooth_us = p->smooth_us - p->smooth_us / SMOOTHING + p->took_us;
 	p->least_us = p->took_us < p->least_us ? p->took_us : p->least_us + (p->took_us - p->least_us) / SMOOTHING;
+	if (p->took_us < SLOW_US + p->job_bytes / SLOW_BYTES_PER_US)
+		p->slow_count = 0;
+	else if (p->slow_count < SLOW_JOBS)
+		p->slow_count++;
+	p->slow_us = p->slow_count == SLOW_JOBS ? p->took_us : 0;
 	while (!p->was_here && read(p->event_fd, &count, sizeof(count)) != sizeof(count))
 		sched_yield();			/* the thread is about to report */
 	return true;
@@ -559,6 +574,21 @@ int vfs_posix_fd(Vfs *v)
 uint64_t vfs_posix_job_us(Vfs *v)
 {
 	return ((PosixVfs *) v)->smooth_us / SMOOTHING;
+}
+
+uint64_t vfs_posix_slow_job_us(Vfs *v)
+{
+	return ((PosixVfs *) v)->slow_us;
+}
+
+uint64_t vfs_posix_reserve_bytes(uint64_t disk_bytes)
+{
+	return disk_bytes / RESERVE_PARTS < RESERVE_BYTES_MAX ? disk_bytes / RESERVE_PARTS : RESERVE_BYTES_MAX;
+}
+
+void vfs_posix_open_reserve(Vfs *v, bool is_open)
+{
+	((PosixVfs *) v)->reserve_is_open = is_open;
 }
 
 void vfs_posix_destroy(Vfs *v)

@@ -47,7 +47,7 @@ MAY_USE = {
     REPAIR: {"apply", COMPARE, "tableam"},
     COPY: set(),
     "decoding": {"session", "capture"},
-    "raft_worker": {"call", COPY, "locks", REMOTE, "sequence"},
+    "raft_worker": {"apply", "call", COPY, "locks", REMOTE, "sequence"},
     ADOPTION: {"ddl", "sequence", "capture"},
     "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,
               "apply"},

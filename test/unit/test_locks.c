@@ -288,6 +288,32 @@ static void an_abandoned_owner_keeps_its_locks_for_a_while(void **state)
 	expect("granted 31.1");
 }
 
+static void a_sick_node_surrenders_only_what_cannot_commit_later(void **state)
+{
+	(void) state;
+	uint64_t index;
+
+	ask(21, 5, UPDATE, 0);
+	ask(31, 5, UPDATE, 0);
+	expect("granted 21.1; queued 31.1");
+	assert_false(locks_surrender(locks_of(21), 21, false));
+	assert_false(locks_surrender(locks_of(21), 22, true));
+	assert_true(locks_surrender(locks_of(21), 21, true));
+	expect("granted 31.1");
+	release_all(21);
+
+	/* Node 3 never delivers its commit, and the leader has missed the release. */
+	ask(11, 5, UPDATE, 0);
+	expect("queued 11.1");
+	index = append_commit(31);
+	kit_ticks(KIT_RECOVERY_TICKS - 1);
+	assert_false(locks_surrender(locks_of(31), 31, true));
+	kit_ticks(1);
+	kit.commit[1] = index;
+	assert_true(locks_surrender(locks_of(31), 31, false));
+	expect("granted 11.1 @1");
+}
+
 static void invalid_requests_are_rejected(void **state)
 {
 	static const LockRequest requests[] = {
@@ -732,6 +758,7 @@ int main(void)
 		KIT_TEST(a_range_of_locks_is_released_and_acknowledged),
 		KIT_TEST(an_aborted_proposal_keeps_its_locks),
 		KIT_TEST(an_abandoned_owner_keeps_its_locks_for_a_while),
+		KIT_TEST(a_sick_node_surrenders_only_what_cannot_commit_later),
 		KIT_TEST(invalid_requests_are_rejected),
 		KIT_TEST(a_grant_needs_four_requests_and_quiet),
 		KIT_TEST(a_recall_reveals_the_locks_and_commits_under_a_grant),

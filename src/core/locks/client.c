@@ -35,6 +35,7 @@ typedef struct ClientOwner
 	bool known_late; /* ... after its proposal, which the leader may have delivered already */
 	bool passes;
 	bool remote;			 /* it has had a lock with LOCKS_REMOTE */
+	uint64_t proposed_tick;	 /* valid while it is committing */
 	uint64_t abandoned_tick; /* 0: its process still has it */
 	uint32_t known_count;	 /* the locks before this position are all known */
 	uint32_t count;
@@ -288,6 +289,7 @@ void locks_committing(Locks *locks, NdGroupId group, LockOwnerId id, uint64_t co
 		locks__map_remove(&client->committing, &owner->by_counter);
 	if (counter != 0)
 		locks__map_add(&client->committing, &owner->by_counter, counter);
+	owner->proposed_tick = locks->tick;
 	if (owner->known)
 		locks__client_put(client,
 						  &(LockRecord){.op = OP_COMMITTING, .owner = id, .value = counter});
@@ -313,6 +315,35 @@ void locks_abandon(Locks *locks, NdGroupId group, LockOwnerId id)
 
 	if (owner != NULL)
 		owner->abandoned_tick = locks->tick;
+}
+
+static bool may_surrender(const Locks *locks, const ClientOwner *owner, bool aborted)
+{
+	if (owner->by_counter.key == 0)
+		return aborted;
+	return locks->tick - owner->proposed_tick >= locks->config.recovery_ticks;
+}
+
+/* This node's log may be far behind, so only the leader knows an index that covers a commit. */
+bool locks_surrender(Locks *locks, uint32_t pid, bool aborted)
+{
+	bool ended = false;
+
+	for (uint32_t group = 0; group < locks->group_end; group++)
+	{
+		if (locks->groups[group] == NULL)
+			continue;
+		LOCKS_EACH (at, &locks->groups[group]->client.all_owners)
+		{
+			ClientOwner *owner = LOCKS_ITEM(at, ClientOwner, link);
+
+			if (locks_owner_pid(owner->by_id.key) != pid || !may_surrender(locks, owner, aborted))
+				continue;
+			locks_committed(locks, group, owner->by_id.key, true);
+			ended = true;
+		}
+	}
+	return ended;
 }
 
 void locks_pass(Locks *locks, NdGroupId group, LockOwnerId id)

@@ -346,6 +346,13 @@ void locks_committing(Locks *locks, NdGroupId group, LockOwnerId owner, uint64_t
 void locks_committed(Locks *locks, NdGroupId group, LockOwnerId owner, bool urgent);
 /* The owner is gone, but its proposal may still commit. Its locks stay until then, or for a while. */
 void locks_abandon(Locks *locks, NdGroupId group, LockOwnerId owner);
+/*
+ * This node is sick: end the owners of a process in all groups, without waiting for the process.
+ * An owner that has not proposed ends only if it is `aborted`, which means that it never will. One
+ * that has proposed ends after recovery_ticks, by when the leader has normally committed its entry.
+ * Returns whether an owner has ended.
+ */
+bool locks_surrender(Locks *locks, uint32_t pid, bool aborted);
 /* From now on coarse locks do not make this owner wait. */
 void locks_pass(Locks *locks, NdGroupId group, LockOwnerId owner);
 /* The table is locked here, or was busy for a LOCKS_NOWAIT request. `index` goes to the origin. */

@@ -244,6 +244,9 @@ typedef struct WireHealth
 	uint32_t	serving;		/* its ServingReason plus 1 (node/serving_reason.h); 0 from older nodes */
 	uint64_t	applied;		/* its position for flow control (core/flow/flow.h); 0 from older nodes */
 	uint32_t	catch_up_ms;	/* its estimate of the time that it needs to apply `lag` */
+	uint32_t	unreached_groups;	/* data groups of whose replicas it reaches no majority; 0 from older nodes */
+	bool		disk_full;		/* it has only its reserve of disk space left */
+	bool		frees_space;	/* it runs a command such as DROP TABLE, for which a log may use its reserve */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

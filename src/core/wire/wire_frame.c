@@ -281,6 +281,9 @@ void wire_put_health(NdBuf *buf, const WireHealth *h)
 	msg.serving = h->serving;
 	msg.applied = h->applied;
 	msg.catch_up_ms = h->catch_up_ms;
+	msg.unreached_groups = h->unreached_groups;
+	msg.disk_full = h->disk_full;
+	msg.frees_space = h->frees_space;
 	frame.n_health = 1;
 	frame.health = &msgs;
 	wire__pack(buf, &frame.base);
@@ -443,7 +446,7 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 		const Nodedb__Health *h = f->health[i];
 
 		sink->health(sink->ctx, &(WireHealth) {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
-			h->applied, h->catch_up_ms});
+			h->applied, h->catch_up_ms, h->unreached_groups, h->disk_full != 0, h->frees_space != 0});
 	}
 }
 

@@ -6,6 +6,7 @@
 #include "state/applier/aside_list.h"
 #include "state/member/damage.h"
 #include "damaged_tables.h"
+#include "state/member/disk_space.h"
 #include "state/member/health.h"
 #include "state/member/listen_address.h"
 #include "util/slot_wal.h"
@@ -54,20 +55,32 @@ bool diagnose_removed(Diagnosis *t)
 	return true;
 }
 
+static bool diagnose_refused_writes(Diagnosis *t)
+{
+	if (!is_running() || read_u32(&nodedb_health->full_group_count) == 0)
+		return false;
+	t->state = "running, but THE DISKS ARE ALMOST FULL";
+	t->clients = "INSERT, UPDATE and COPY fail with SQLSTATE 53100 if at least half of a table's "
+				 "nodes lack space. Reads, DELETE, TRUNCATE and DROP work.";
+	t->remedy = DISK_SPACE_REMEDY;
+	return true;
+}
+
 bool diagnose_disk_full(Diagnosis *t)
 {
 	NdNodeId holder = read_u32(&nodedb_health->log_held_by);
 
 	if (!is_running() || !read_u32(&nodedb_health->log_full))
-		return false;
+		return diagnose_refused_writes(t);
 	t->state = psprintf(
 		"THE DISK OF THE LOG IS FULL (" UINT64_FORMAT " MB free, the log has " UINT64_FORMAT " MB)",
 		read_u64(&nodedb_health->disk_free) >> 20, read_u64(&nodedb_health->log_bytes) >> 20);
 	t->clients = "The cluster stays available while a majority of its nodes has disk space. "
 				 "Otherwise, writes fail with SQLSTATE 53100.";
 	t->remedy = psprintf(
-		"Free space on the disk that holds nodedb.directory, or enlarge the disk. No restart is "
-		"needed.%s",
+		"Free space on the disk that holds nodedb.directory, or enlarge the disk. DROP and "
+		"TRUNCATE "
+		"still work. No restart is needed.%s",
 		holder == 0 ? ""
 					: psprintf(" The log is retained for node %u, which is lagging. Start that "
 							   "node, or run SELECT nodedb.remove_node(%u).",

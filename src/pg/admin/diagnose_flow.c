@@ -1,18 +1,55 @@
 /*
- * diagnose_flow.c: what nodedb.status() says about nodes that apply too slowly (../state/commit/throttle.h).
+ * diagnose_flow.c: what nodedb.status() says about nodes that do not keep up (node/progress.h,
+ * ../state/commit/throttle.h).
  */
 #include "diagnose.h"
 
+#include "node/progress.h"
+#include "state/member/health.h"
 #include "state/member/serving.h"
 #include "state/commit/throttle.h"
 
+#define CHECK_LOG_DISK                                                                             \
+	"Check the disk that holds nodedb.directory. The node returns to service when it works again."
+#define CHECK_NETWORK "Check the network between this node and each of the others."
+
+static const struct
+{
+	const char *state;
+	const char *remedy;
+} troubles[] = {
+	[TROUBLE_FLUSH] = {"ITS LOG DISK IS NOT RESPONDING", CHECK_LOG_DISK},
+	[TROUBLE_SLOW_LOG] = {"ITS LOG DISK IS MUCH SLOWER THAN THOSE OF THE OTHER NODES",
+						  CHECK_LOG_DISK},
+	[TROUBLE_RECEIVE] = {"DOES NOT RECEIVE THE CHANGES THAT OTHER NODES COMMIT", CHECK_NETWORK},
+	[TROUBLE_APPLY] =
+		{"FAR BEHIND (one commit is holding up the later ones)",
+		 "Check the server log, the data disk, and the wait event of the nodedb "
+		 "applier in pg_stat_activity. The node returns to service when it has caught "
+		 "up."},
+	[TROUBLE_UNREACHED] = {"CANNOT REACH A DATA GROUP THAT OTHER NODES REACH", CHECK_NETWORK},
+	[TROUBLE_RECOVERING] = {"RECOVERING (it has recently failed to keep up with the other nodes)",
+							"Nothing. The node returns to service when it has kept up for some "
+							"seconds."},
+};
+
 bool diagnose_far_behind(Diagnosis *t)
 {
-	if (serving_check().reason != SERVING_BEHIND)
+	ServingReason reason = serving_check().reason;
+	Trouble trouble = (Trouble) pg_atomic_read_u32(&nodedb_health->trouble);
+
+	/* A node that is not applying has a more precise diagnosis, unless its log is the cause. */
+	if (reason != SERVING_BEHIND && trouble != TROUBLE_FLUSH && trouble != TROUBLE_UNREACHED)
 		return false;
+	t->clients = "Writes and strong reads on this node wait or fail, and new sessions are refused.";
+	if (trouble != TROUBLE_NONE)
+	{
+		t->state = pstrdup(troubles[trouble].state);
+		t->remedy = pstrdup(troubles[trouble].remedy);
+		return true;
+	}
 	t->state = psprintf("FAR BEHIND (needs about %u s to catch up)",
 						(throttle_status().own_catch_up_ms + 500) / 1000);
-	t->clients = "Writes and strong reads on this node wait or fail, and new sessions are refused.";
 	t->remedy = "Check this node's disk, memory and CPU load, or reduce the write load. The node "
 				"returns to service when it has caught up.";
 	return true;

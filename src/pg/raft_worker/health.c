@@ -5,6 +5,8 @@
  */
 #include "changes.h"
 #include "flow_control.h"
+#include "progress_watch.h"
+#include "space_watch.h"
 #include "state/commit/voided.h"
 #include "worker.h"
 
@@ -126,6 +128,8 @@ static void report_to_members(void (*send)(Node *, const WireHealth *))
 	own.sent = clock_us(NULL);
 	own.lag = apply_lag();
 	flow_control_fill_report(&own);
+	own.catch_up_ms = Max(own.catch_up_ms, progress_watch_result()->wait_ms);
+	own.unreached_groups = pg_atomic_read_u32(&nodedb_health->replicas.unavailable_group_count);
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
 				(pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING ||
@@ -237,6 +241,8 @@ void health_publish(void)
 	drain_undo_turn();
 	if (checked_at == 0)
 		removal_check_recall();
+	space_watch_turn(&own);
+	progress_watch_turn();
 	serving_watch_turn();
 	changed |= update_serving();
 	if (changed || serving_clock_ms() >= reported_at_ms + REPORT_MS)

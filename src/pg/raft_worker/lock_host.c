@@ -166,7 +166,8 @@ static bool take_grant_for(void *ctx, NdGroupId group, uint64_t table, uint8_t m
 	LockGrant *grant = find_grant(group, table, mode);
 	bool filtered = !is_empty(filter);
 
-	if (grant == NULL && (grant = claim_grant(group, table, mode, grantee)) == NULL)
+	if (grant == NULL &&
+		(lock_yield_is_on() || (grant = claim_grant(group, table, mode, grantee)) == NULL))
 		return false;
 	pg_atomic_write_u64(&grant->index, index);
 	pg_write_barrier();
@@ -192,6 +193,17 @@ static void take_revoke(void *ctx, NdGroupId group, uint64_t table, uint8_t mode
 		return;
 	state_of(grant)->revoked = true;
 	revoked_count++;
+}
+
+void lock_host_revoke_grants(void)
+{
+	for (int i = 0; i < LOCK_GRANTS; i++)
+	{
+		const LockGrant *grant = &lock_shared->grants[i];
+
+		if (grant_states[i].used)
+			take_revoke(NULL, grant->group, grant->table, grant->mode);
+	}
 }
 
 static void end_hold(GrantState *state)

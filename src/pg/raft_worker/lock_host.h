@@ -20,6 +20,8 @@ extern bool lock_host_turn(uint64 now_ms);
 extern uint64 lock_host_due_ms(void);
 /* Passes a reply to the backend with this slot number, and wakes it. */
 extern void lock_host_reply(uint32 slot, const LockReply *reply);
+/* Returns all table grants. */
+extern void lock_host_revoke_grants(void);
 
 /* ---- lock_visits.c ---- */
 
@@ -35,5 +37,13 @@ extern void lock_waits_collect(void *ctx);
 extern void lock_waits_verdict(void *ctx, uint32_t pid, uint64_t wait_id, LockVerdict verdict);
 extern void lock_waits_show(void *ctx, const LockGraph *graph);
 extern bool lock_waits_turn(void);
+
+/* ---- lock_yield.c ---- */
+
+/* Call it several times per second. `yields`: this node is sick, and must not hold up others. */
+extern void lock_yield_set(bool yields);
+extern bool lock_yield_is_on(void);
+/* Acts on the cluster's waits, which have just been collected. */
+extern void lock_yield_to_waiters(void);
 
 #endif

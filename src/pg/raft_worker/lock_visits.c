@@ -1,9 +1,9 @@
 /*
  * lock_visits.c: hands the cluster's table locks to the applier, and reports its progress.
  *
- * Invariant: a node that cannot lock a table does not hold up the cluster. If it is stuck, if its
- * applier has not begun with a visit within the origin's patience, or if there is no room for the
- * visit, the node reports it as locked. The guard then ends whatever blocks the owner's commit here.
+ * Invariant: a node that cannot lock a table does not hold up the cluster. If it is stuck or sick,
+ * if its applier has not begun with a visit within the origin's patience, or if there is no room for
+ * the visit, the node reports it as locked. The guard then ends whatever blocks the owner's commit here.
  */
 #include "lock_host.h"
 
@@ -163,8 +163,8 @@ void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index)
 
 static bool report_visit(uint32 i)
 {
-	bool applies =
-		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && !stuck_now();
+	bool applies = pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
+				   !stuck_now() && !lock_yield_is_on();
 	SharedVisit visit;
 
 	if (!lock_shared_visit(i, &visit) || (visit.progress == VISIT_WAITING && applies) ||

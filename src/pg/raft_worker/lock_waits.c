@@ -15,6 +15,7 @@
 
 static bool collecting;
 static bool showing;
+static bool newly_shown;
 static uint32 show_number; /* the newest request that the collection under way answers */
 
 void lock_waits_collect(void *ctx)
@@ -60,6 +61,7 @@ void lock_waits_show(void *ctx, const LockGraph *graph)
 	lock_shared->shown_count = count;
 	LWLockRelease(nodedb_shared->status_lock);
 	showing = false;
+	newly_shown = true;
 	pg_atomic_write_u32(&lock_shared->show_done, show_number);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 }
@@ -125,7 +127,11 @@ bool lock_waits_turn(void)
 	bool collected = collecting && pg_atomic_read_u32(&lock_shared->collect_done) ==
 									   pg_atomic_read_u32(&lock_shared->collect_asked);
 	bool shows = !showing && show_asked != show_number;
+	bool yields = newly_shown && lock_yield_is_on();
 
+	newly_shown = false;
+	if (yields)
+		lock_yield_to_waiters();
 	if (collected)
 		finish_collection();
 	if (checks)
@@ -139,5 +145,5 @@ bool lock_waits_turn(void)
 		show_number = show_asked;
 		locks_show_waits(lock_service);
 	}
-	return collected || checks || shows;
+	return collected || checks || shows || yields;
 }

@@ -5,12 +5,15 @@
  * Invariants:
  * 1. An election, a reconnection or a restart of the applier is over before it counts.
  * 2. A reason ends as soon as its condition does. But a node that was not applying stays behind until
- *    it has the schema changes of that time, because their commits have not waited for it.
+ *    it has the schema changes of that time, because their commits have not waited for it. A node
+ *    that was sick stays behind for a while too (node/progress.h).
  * 3. A slow applier, or a commit that holds up the later ones, counts only while another member is
  *    ready and has no backlog. Work that all nodes do at once does not take them out of service.
  */
 #include "changes.h"
 #include "flow_control.h"
+#include "lock_host.h"
+#include "progress_watch.h"
 #include "stall_watch.h"
 #include "worker.h"
 
@@ -23,13 +26,11 @@
 #include "state/member/postmaster_status.h"
 #include "state/commit/voided.h"
 #include "state/member/witness.h"
-#include "stop_event_state.h"
 
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
 #define FAR_BEHIND_MS 3000
-#define CURRENT_MS 250
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -125,23 +126,6 @@ static bool other_member_is_ready(uint32 catch_up_ms_max)
 	return false;
 }
 
-/* Whether one commit has held up all later ones for long, whatever the cause. */
-static bool turn_is_long(void)
-{
-	static uint64 since_ms = 0;
-	static uint64 last_turn = 0;
-	uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
-
-	if (turn != last_turn)
-		since_ms = 0;
-	last_turn = turn;
-	return has_lasted(&since_ms,
-					  turn < pg_atomic_read_u64(&nodedb_shared->tickets_end) &&
-						  pg_atomic_read_u32(&nodedb_shared->caught_up),
-					  FAR_BEHIND_MS) &&
-		   !stop_event_holds_process();
-}
-
 /* The node returns to service only when it has nearly caught up, so that it does not flap. */
 static bool is_far_behind(void)
 {
@@ -150,13 +134,11 @@ static bool is_far_behind(void)
 	uint32 catch_up_ms = flow_control_catch_up_ms();
 	bool slow = catch_up_ms > FAR_BEHIND_MS && !flow_control_applier_is_stuck() &&
 				pg_atomic_read_u32(&nodedb_shared->caught_up);
-	bool long_turn = turn_is_long();
 
 	behind |= has_lasted(&slow_since_ms, slow, FAR_BEHIND_MS);
-	/* The report of a member that stands at the same commit is a little older than this node's. */
-	behind |= long_turn && other_member_is_ready(CURRENT_MS);
-	behind &= (long_turn || catch_up_ms >= HEALTH_CAUGHT_UP_MS) &&
-			  other_member_is_ready(HEALTH_CAUGHT_UP_MS);
+	/* A node that was sick may have a backlog when its trouble ends. */
+	behind |= progress_watch_result()->trouble != TROUBLE_NONE;
+	behind &= catch_up_ms >= HEALTH_CAUGHT_UP_MS && other_member_is_ready(HEALTH_CAUGHT_UP_MS);
 	return behind;
 }
 
@@ -188,7 +170,8 @@ void serving_watch_turn(void)
 	/* After a partition has healed, the election gets its full time. */
 	bool no_leader = has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
 								serving_patience_ms());
-	bool not_applying = is_not_applying();
+	const Progress *progress = progress_watch_result();
+	bool not_applying = is_not_applying() || progress->trouble == TROUBLE_FLUSH;
 	bool far_behind = is_far_behind();
 	bool catches_up = lacks_missed_entries(not_applying);
 	ServingReason reason = SERVING_READY;
@@ -202,10 +185,12 @@ void serving_watch_turn(void)
 		reason = SERVING_STOPPING;
 	else if (not_applying)
 		reason = SERVING_NOT_APPLYING;
-	else if (no_leader)
+	else if (no_leader || progress->trouble == TROUBLE_UNREACHED)
 		reason = SERVING_NO_LEADER;
-	else if (far_behind || catches_up)
+	else if (far_behind || catches_up || progress->trouble != TROUBLE_NONE)
 		reason = SERVING_BEHIND;
+	lock_yield_set(not_applying || progress->outpaced ||
+				   (far_behind && progress->peers_are_current));
 	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready(PG_UINT32_MAX));
 	pg_atomic_write_u32(&nodedb_health->no_sequencer, has_lost_sequencer(has_majority));
 	pg_atomic_write_u32(&nodedb_health->watched_reason, reason);

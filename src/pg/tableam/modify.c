@@ -13,6 +13,7 @@
 #include "catalog/pg_class.h"
 #include "commands/extension.h"
 #include "state/member/damage.h"
+#include "state/member/disk_space.h"
 #include "ddl/ddl.h"
 #include "locks/rows.h"
 #include "session/session.h"
@@ -41,6 +42,15 @@ bool tableam_captures(Relation rel)
 	session_before_write(rel);
 	if (unlikely(ddl_rewriting != NIL))
 		ddl_rewrite_check(RelationGetRelid(rel));
+	return true;
+}
+
+/* Like tableam_captures(), for a change that needs disk space. */
+static bool captures_new_version(Relation rel)
+{
+	if (!tableam_captures(rel))
+		return false;
+	disk_space_check_write(rel);
 	return true;
 }
 
@@ -82,7 +92,7 @@ static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
 
 void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate)
 {
-	bool		captures = tableam_captures(rel);
+	bool		captures = captures_new_version(rel);
 
 	if (captures)
 		lock_new_rows(rel, &slot, 1);
@@ -95,7 +105,7 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate,
 									  uint32 token)
 {
-	if (tableam_captures(rel))
+	if (captures_new_version(rel))
 		row_locks_before_insert(rel, slot);
 	row_storage_of(rel)->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
 	direct_heap_note(rel, 1);
@@ -115,7 +125,7 @@ void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint
 
 void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, CommandId cid, int options, BulkInsertState bistate)
 {
-	bool		captures = tableam_captures(rel);
+	bool		captures = captures_new_version(rel);
 
 	if (captures)
 		lock_new_rows(rel, slots, n_slots);
@@ -154,7 +164,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *slot, CommandId cid, Snapshot snapshot,
 							   Snapshot crosscheck, bool wait, TM_FailureData *tmfd, LockTupleMode *lockmode, TU_UpdateIndexes *update_indexes)
 {
-	bool		captures = tableam_captures(rel);
+	bool		captures = captures_new_version(rel);
 	ItemPointerData old_tid = *otid;	/* the caller's pointer may be the slot's own, which heap moves to the new version */
 	TM_Result	result;
 

@@ -2,8 +2,8 @@
  * health.h: figures and flags about this node's disk, workers, certificates and membership, for
  * nodedb.status() and nodedb.metrics.
  *
- * The raft worker writes them, and any process can read them. They do not affect how a transaction
- * commits.
+ * The raft worker writes them, and any process can read them. They do not affect the outcome of
+ * a commit.
  */
 #ifndef NODEDB_HEALTH_H
 #define NODEDB_HEALTH_H
@@ -38,6 +38,7 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 watched_reason; /* a ServingReason from raft_worker/serving_watch.c */
 	pg_atomic_uint64 watched_at_ms;	 /* when the raft worker last wrote it */
 	pg_atomic_uint32 stalled_pid;	 /* raft_worker/stall_watch.h */
+	pg_atomic_uint32 trouble;		 /* a Trouble (node/progress.h) */
 	pg_atomic_uint32 other_is_ready; /* a connected member reports that it is ready */
 	pg_atomic_uint32 no_sequencer;	 /* see serving_lacks_sequencer() */
 	pg_atomic_uint64 probed_at_ms;	 /* any process: the last health check of a load balancer */
@@ -46,6 +47,11 @@ typedef struct NodedbHealth
 	pg_atomic_uint64 drain_cutoff;
 	/* Nodes whose drain has failed, or 0. Backends add them, for raft_worker/drain_undo.c. */
 	pg_atomic_uint32 drain_undo[HEALTH_DRAIN_UNDOS];
+
+	/* For disk_space.c. */
+	pg_atomic_uint64 frees_space_until_ms; /* backends: a command such as DROP TABLE is running */
+	pg_atomic_uint32 full_group_count;
+	volatile bool group_lacks_space[ENTRY_GROUPS_MAX + 1];
 
 	SlowCommits slow_commits;
 	ReplicaStatus replicas;

@@ -1,0 +1,186 @@
+/*
+ * progress.c: decides whether this node is sick (progress.h).
+ */
+#include "progress.h"
+
+#include "member_health.h"
+
+#define STEP_MS_MAX 400		   /* a longer gap is a pause of this process, and proves nothing */
+#define ALLOWANCE_MS_MAX 10000 /* for finishing a long step later than the peers */
+#define SLOWER_TIMES 10
+#define FLUSH_RECENT_MS 1000
+#define STRUGGLE_MS 500	 /* a wait of this length postpones the return to service */
+#define RELAPSE_MS 60000 /* a trouble within this time of the last one doubles the hold */
+
+static uint64_t min_ms(uint64_t a, uint64_t b)
+{
+	return a < b ? a : b;
+}
+
+static bool is_current(const ProgressPeer *peer)
+{
+	return peer->healthy && peer->catch_up_ms < HEALTH_CAUGHT_UP_MS;
+}
+
+static bool is_ahead(const ProgressSample *s, const ProgressPeer *peer, Trouble trouble)
+{
+	switch (trouble)
+	{
+		case TROUBLE_SLOW_LOG:
+			return is_current(peer) && (uint64_t) peer->flush_us * SLOWER_TIMES <= s->slow_flush_us;
+		case TROUBLE_RECEIVE:
+			return is_current(peer) && peer->stored > s->stored;
+		case TROUBLE_UNREACHED:
+			return is_current(peer) && peer->unreached_group_count < s->unreached_group_count;
+		default:
+			return is_current(peer);
+	}
+}
+
+typedef struct Ahead
+{
+	bool one;  /* a peer that is ready */
+	bool most; /* a majority of the peers, of which one is ready */
+} Ahead;
+
+static Ahead find_peers_ahead(const ProgressSample *s, Trouble trouble)
+{
+	Ahead ahead = {0};
+	uint32_t count = 0;
+
+	for (const ProgressPeer *peer = s->peers; peer < s->peers + s->peer_count; peer++)
+	{
+		count += is_ahead(s, peer, trouble);
+		ahead.one |= is_ahead(s, peer, trouble) && peer->ready;
+	}
+	ahead.most = ahead.one && 2 * count > s->peer_count;
+	return ahead;
+}
+
+static bool lacks_entries(const ProgressSample *s)
+{
+	for (const ProgressPeer *peer = s->peers; peer < s->peers + s->peer_count; peer++)
+		if (peer->healthy && peer->stored > s->stored)
+			return true;
+	return false;
+}
+
+static bool any_peer_is_ready(const ProgressSample *s)
+{
+	for (const ProgressPeer *peer = s->peers; peer < s->peers + s->peer_count; peer++)
+		if (peer->healthy && peer->ready)
+			return true;
+	return false;
+}
+
+/*
+ * Peers that wait for the same step report that only after a second. The time that they seemed to
+ * be ahead therefore runs down again while they are not.
+ */
+static void measure_lead(ProgressLead *lead, bool ahead, uint64_t step_ms)
+{
+	if (ahead)
+		lead->ahead_ms += step_ms;
+	else
+	{
+		lead->ahead_ms -= min_ms(lead->ahead_ms, step_ms);
+		lead->shared_ms += step_ms;
+	}
+}
+
+static bool exceeds(const ProgressLead *lead, uint64_t limit_ms)
+{
+	return lead->ahead_ms >= limit_ms + min_ms(lead->shared_ms / 2, ALLOWANCE_MS_MAX);
+}
+
+static void measure_wait(Progress *p, const ProgressSample *s, Trouble trouble, bool waits,
+						 uint64_t position)
+{
+	ProgressWait *wait = &p->waits[trouble];
+	uint64_t step_ms = min_ms(s->now_ms - p->sampled_ms, STEP_MS_MAX);
+	Ahead ahead;
+
+	if (!waits || wait->since_ms == 0 || wait->position != position)
+	{
+		*wait = (ProgressWait){.since_ms = waits ? s->now_ms : 0, .position = position};
+		return;
+	}
+	ahead = find_peers_ahead(s, trouble);
+	measure_lead(&wait->most, ahead.most, step_ms);
+	measure_lead(&wait->one, ahead.one, step_ms);
+}
+
+static uint64_t wait_age_ms(const Progress *p, Trouble trouble)
+{
+	return p->waits[trouble].since_ms == 0 ? 0 : p->sampled_ms - p->waits[trouble].since_ms;
+}
+
+static void measure_waits(Progress *p, const ProgressSample *s)
+{
+	static const Trouble stalls[] = {TROUBLE_FLUSH, TROUBLE_RECEIVE, TROUBLE_APPLY};
+
+	if (s->flushing || s->flush_count != p->flush_count)
+		p->flushed_ms = s->now_ms;
+	p->flush_count = s->flush_count;
+	measure_wait(p, s, TROUBLE_FLUSH, s->flushing, s->flush_count);
+	measure_wait(p, s, TROUBLE_SLOW_LOG,
+				 s->slow_flush_us > 0 && s->now_ms < p->flushed_ms + FLUSH_RECENT_MS, 0);
+	measure_wait(p, s, TROUBLE_RECEIVE, lacks_entries(s), s->stored);
+	measure_wait(p, s, TROUBLE_APPLY, s->applying, s->applied);
+	measure_wait(p, s, TROUBLE_UNREACHED, s->unreached_group_count > 0, 0);
+	p->sampled_ms = s->now_ms;
+	p->wait_ms = 0;
+	for (uint32_t i = 0; i < sizeof(stalls) / sizeof(stalls[0]); i++)
+		if (wait_age_ms(p, stalls[i]) > p->wait_ms)
+			p->wait_ms = (uint32_t) min_ms(wait_age_ms(p, stalls[i]), UINT32_MAX);
+}
+
+static bool is_outpaced(const Progress *p, const ProgressSample *s, Trouble trouble)
+{
+	return exceeds(&p->waits[trouble].most, PROGRESS_OUTPACED_MS) &&
+		   find_peers_ahead(s, trouble).most;
+}
+
+/* Such a node cannot serve, so one peer that can is reason enough to send the clients there. */
+static bool is_stalled(const Progress *p, const ProgressSample *s, Trouble trouble)
+{
+	if (trouble == TROUBLE_SLOW_LOG || trouble == TROUBLE_UNREACHED || !any_peer_is_ready(s))
+		return false;
+	return exceeds(&p->waits[trouble].one, PROGRESS_STALLED_MS) ||
+		   (p->trouble == trouble && wait_age_ms(p, trouble) >= PROGRESS_OUTPACED_MS);
+}
+
+static Trouble find_trouble(const Progress *p, const ProgressSample *s)
+{
+	for (Trouble trouble = TROUBLE_FLUSH; trouble < TROUBLE_RECOVERING; trouble++)
+		if (is_outpaced(p, s, trouble) || is_stalled(p, s, trouble))
+			return trouble;
+	return TROUBLE_NONE;
+}
+
+static bool still_struggles(const Progress *p, const ProgressSample *s)
+{
+	return p->wait_ms >= STRUGGLE_MS || s->catch_up_ms >= HEALTH_CAUGHT_UP_MS ||
+		   p->waits[TROUBLE_SLOW_LOG].since_ms != 0;
+}
+
+void progress_step(Progress *p, const ProgressSample *s)
+{
+	bool was_sick = p->trouble != TROUBLE_NONE;
+	Trouble trouble;
+
+	measure_waits(p, s);
+	trouble = find_trouble(p, s);
+	p->peers_are_current = find_peers_ahead(s, TROUBLE_NONE).most;
+	p->outpaced = trouble != TROUBLE_NONE && is_outpaced(p, s, trouble);
+	if (trouble != TROUBLE_NONE && !was_sick)
+		p->hold_ms = p->troubled_ms != 0 && s->now_ms < p->troubled_ms + RELAPSE_MS
+						 ? min_ms(2 * p->hold_ms, PROGRESS_HOLD_MS_MAX)
+						 : PROGRESS_HOLD_MS;
+	if (trouble != TROUBLE_NONE || (was_sick && still_struggles(p, s)))
+		p->troubled_ms = s->now_ms;
+	if (trouble == TROUBLE_NONE && was_sick && s->now_ms < p->troubled_ms + p->hold_ms &&
+		p->peers_are_current)
+		trouble = TROUBLE_RECOVERING;
+	p->trouble = trouble;
+}

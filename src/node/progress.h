@@ -1,0 +1,98 @@
+/*
+ * progress.h: decides whether this node is sick, by comparing its progress with that of its peers.
+ * src/pg/raft_worker/README.md explains the measure. There is no I/O and no clock here.
+ *
+ * Invariants:
+ * 1. A trouble counts only for the time in which recent reports show that peers do not have it.
+ * 2. A node is sick only while another node is ready.
+ * 3. A node that can serve, because it is merely slow or has recovered, is sick only while most of
+ *    its peers are healthy.
+ */
+#ifndef ND_PROGRESS_H
+#define ND_PROGRESS_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define PROGRESS_OUTPACED_MS 2000 /* for which most peers must have been ahead */
+#define PROGRESS_STALLED_MS 3000  /* for which one ready peer must have been ahead */
+#define PROGRESS_HOLD_MS 1000	  /* the first time that a recovered node stays out of service */
+#define PROGRESS_HOLD_MS_MAX 16000
+
+/* An earlier trouble can cause a later one, so the first that applies is reported. */
+typedef enum Trouble
+{
+	TROUBLE_NONE = 0,
+	TROUBLE_FLUSH,	   /* a flush of the log does not finish */
+	TROUBLE_SLOW_LOG,  /* flushes finish, but take long */
+	TROUBLE_RECEIVE,   /* a peer has committed entries that this node does not get */
+	TROUBLE_APPLY,	   /* the oldest committed entry does not get applied */
+	TROUBLE_UNREACHED, /* data groups are unavailable from this node */
+	TROUBLE_RECOVERING /* no trouble is left, but the node has not yet returned to service */
+} Trouble;
+
+/* What a peer has last reported. */
+typedef struct ProgressPeer
+{
+	bool healthy; /* its report is recent, and it is ready, drained or a witness */
+	bool ready;
+	uint32_t catch_up_ms;
+	uint32_t flush_us;
+	uint64_t stored;
+	uint32_t unreached_group_count;
+} ProgressPeer;
+
+typedef struct ProgressSample
+{
+	uint64_t now_ms; /* not 0 */
+	uint64_t flush_count;
+	bool flushing;
+	uint64_t slow_flush_us; /* how long the last flush took, if the last few were slow; else 0 */
+	uint64_t stored;		/* committed entries in the log, as in WireHealth.reached */
+	uint64_t applied;		/* any number that changes when an entry is applied */
+	bool applying;
+	uint32_t catch_up_ms;
+	uint32_t unreached_group_count;
+	const ProgressPeer *peers; /* including those that are down */
+	uint32_t peer_count;
+} ProgressSample;
+
+/* For how long some peers have been ahead of this node, and for how long they have not. */
+typedef struct ProgressLead
+{
+	uint64_t ahead_ms;
+	uint64_t shared_ms;
+} ProgressLead;
+
+typedef struct ProgressWait
+{
+	uint64_t since_ms; /* 0: the node does not have this trouble */
+	uint64_t position;
+	ProgressLead most;
+	ProgressLead one;
+} ProgressWait;
+
+/* It starts zeroed. */
+typedef struct Progress
+{
+	Trouble trouble;		/* the result: the node is sick unless this is TROUBLE_NONE */
+	bool outpaced;			/* the result: most peers do not have that trouble */
+	bool peers_are_current; /* the result: most peers are healthy and have no backlog */
+	uint32_t wait_ms;		/* the result: the age of the oldest work that makes no progress */
+
+	ProgressWait waits[TROUBLE_RECOVERING];
+	uint64_t sampled_ms;
+	uint64_t flush_count;
+	uint64_t flushed_ms;
+	uint64_t troubled_ms; /* the last sign of trouble while the node was sick */
+	uint64_t hold_ms;
+} Progress;
+
+/* Take a sample and update the results. Call it at least five times per second. */
+void progress_step(Progress *p, const ProgressSample *sample);
+
+/* This node's ProgressSample.stored (member_health.c). */
+struct Node;
+uint64_t node_stored_position(const struct Node *n);
+
+#endif

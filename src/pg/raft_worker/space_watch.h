@@ -1,0 +1,15 @@
+/*
+ * space_watch.h: the raft worker's part of ../state/member/disk_space.h.
+ */
+#ifndef NODEDB_SPACE_WATCH_H
+#define NODEDB_SPACE_WATCH_H
+
+#include "shmem.h"
+
+/*
+ * Measure the disks, open or close the log's reserve, and publish which groups take no more rows.
+ * Fills in `disk_full` and `frees_space` of this node's report.
+ */
+extern void space_watch_turn(WireHealth *own);
+
+#endif

@@ -1,0 +1,188 @@
+/*
+ * test_progress.c: when a node counts as sick, and when it returns (src/node/progress.h).
+ */
+#include "../../src/node/progress.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+
+#define STEP_MS 200
+#define NEVER 100000
+#define TEST(test) cmocka_unit_test_setup(test, begin)
+
+static Progress progress;
+static ProgressPeer peers[4];
+static ProgressSample sample;
+
+static int begin(void **state)
+{
+	(void) state;
+	progress = (Progress){0};
+	for (int i = 0; i < 4; i++)
+		peers[i] = (ProgressPeer){.healthy = true, .ready = true, .flush_us = 1000};
+	sample = (ProgressSample){.now_ms = 1, .peers = peers, .peer_count = 2};
+	progress_step(&progress, &sample);
+	return 0;
+}
+
+static void step(void)
+{
+	sample.now_ms += STEP_MS;
+	sample.flush_count += !sample.flushing;
+	progress_step(&progress, &sample);
+}
+
+static uint32_t ms_until(bool sick)
+{
+	uint32_t ms = 0;
+
+	for (; ms < NEVER && (progress.trouble != TROUBLE_NONE) != sick; ms += STEP_MS)
+		step();
+	return ms;
+}
+
+static void expect_sickness(Trouble trouble)
+{
+	assert_int_equal(ms_until(true), PROGRESS_OUTPACED_MS + STEP_MS);
+	assert_int_equal(progress.trouble, trouble);
+	assert_true(progress.outpaced);
+}
+
+static void each_trouble_counts_after_two_seconds(void **state)
+{
+	sample.applying = true;
+	expect_sickness(TROUBLE_APPLY);
+	begin(state);
+	sample.flushing = true;
+	expect_sickness(TROUBLE_FLUSH);
+	begin(state);
+	sample.slow_flush_us = 100000;
+	expect_sickness(TROUBLE_SLOW_LOG);
+	begin(state);
+	peers[0].stored = peers[1].stored = 1;
+	expect_sickness(TROUBLE_RECEIVE);
+	begin(state);
+	sample.unreached_group_count = 1;
+	expect_sickness(TROUBLE_UNREACHED);
+}
+
+static void a_node_that_advances_is_not_sick(void **state)
+{
+	(void) state;
+	sample.applying = true;
+	for (int i = 0; i < 100; i++)
+	{
+		sample.applied += i % 9 == 0;
+		step();
+		assert_int_equal(progress.trouble, TROUBLE_NONE);
+	}
+}
+
+static void a_long_step_of_all_nodes_may_end_later_on_one(void **state)
+{
+	(void) state;
+	sample.applying = true;
+	for (uint32_t ms = 0; ms < 10000; ms += STEP_MS)
+	{
+		peers[0].catch_up_ms = peers[1].catch_up_ms = ms > 400 ? ms - 400 : 0;
+		step();
+		assert_int_equal(progress.trouble, TROUBLE_NONE);
+	}
+	peers[0].catch_up_ms = peers[1].catch_up_ms = 0;
+	assert_in_range(ms_until(true), 6000, 7000);
+}
+
+static void a_trouble_of_most_nodes_leaves_them_in_service(void **state)
+{
+	(void) state;
+	sample.slow_flush_us = 100000;
+	sample.unreached_group_count = 1;
+	peers[0].flush_us = 20000;
+	peers[0].unreached_group_count = 1;
+	assert_int_equal(ms_until(true), NEVER);
+}
+
+static void silent_peers_and_pauses_prove_nothing(void **state)
+{
+	(void) state;
+	sample.applying = true;
+	step();
+	sample.now_ms += 60000;
+	step();
+	assert_int_equal(progress.trouble, TROUBLE_NONE);
+	peers[0].healthy = peers[1].healthy = false;
+	assert_int_equal(ms_until(true), NEVER);
+}
+
+static void a_stalled_node_needs_only_one_ready_peer(void **state)
+{
+	(void) state;
+	sample.applying = true;
+	peers[0].healthy = false;
+	assert_int_equal(ms_until(true), PROGRESS_STALLED_MS + STEP_MS);
+	assert_false(progress.outpaced);
+	assert_int_equal(ms_until(false), NEVER);
+	peers[1].ready = false;
+	assert_int_equal(ms_until(false), STEP_MS);
+}
+
+static void a_slow_node_returns_when_it_is_needed(void **state)
+{
+	(void) state;
+	sample.peer_count = 4;
+	sample.slow_flush_us = 100000;
+	peers[0].healthy = false;
+	expect_sickness(TROUBLE_SLOW_LOG);
+	peers[1].healthy = false;
+	assert_int_equal(ms_until(false), STEP_MS);
+	assert_int_equal(ms_until(true), NEVER);
+}
+
+static void each_relapse_doubles_the_time_out_of_service(void **state)
+{
+	static const uint32_t hold_ms[] = {1000, 2000, 4000, 8000, 16000, 16000, 1000};
+
+	(void) state;
+	for (int i = 0; i < 7; i++)
+	{
+		if (i == 6)
+			assert_int_equal(ms_until(true), NEVER);
+		sample.applying = true;
+		expect_sickness(TROUBLE_APPLY);
+		sample.applying = false;
+		assert_int_equal(ms_until(false), hold_ms[i]);
+	}
+}
+
+static void a_node_returns_only_without_a_backlog(void **state)
+{
+	(void) state;
+	sample.flushing = true;
+	expect_sickness(TROUBLE_FLUSH);
+	sample.flushing = false;
+	sample.catch_up_ms = 1500;
+	assert_int_equal(ms_until(false), NEVER);
+	assert_int_equal(progress.trouble, TROUBLE_RECOVERING);
+	sample.catch_up_ms = 0;
+	assert_int_equal(ms_until(false), PROGRESS_HOLD_MS);
+}
+
+int main(void)
+{
+	const struct CMUnitTest tests[] = {
+		TEST(each_trouble_counts_after_two_seconds),
+		TEST(a_node_that_advances_is_not_sick),
+		TEST(a_long_step_of_all_nodes_may_end_later_on_one),
+		TEST(a_trouble_of_most_nodes_leaves_them_in_service),
+		TEST(silent_peers_and_pauses_prove_nothing),
+		TEST(a_stalled_node_needs_only_one_ready_peer),
+		TEST(a_slow_node_returns_when_it_is_needed),
+		TEST(each_relapse_doubles_the_time_out_of_service),
+		TEST(a_node_returns_only_without_a_backlog),
+	};
+
+	return cmocka_run_group_tests(tests, NULL, NULL);
+}
