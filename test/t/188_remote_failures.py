@@ -214,7 +214,8 @@ def many_more_transactions_than_branches_all_finish(c):
 def idle_transactions_exhaust_the_branches_with_a_clear_error(c):
     prepare(c)
     with Sessions(c) as s:
-        holders = [s.on(HERE, "BEGIN; SELECT FROM a") for _ in range(BRANCHES_MAX)]
+        holders = [s.on(HERE, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM a")
+                   for _ in range(3 * BRANCHES_MAX)]
         late = [s.on(HERE, "SET nodedb.commit_timeout = '1s'") for _ in range(4 * BRANCHES_MAX)]
         for session in late:
             session.connection.send("SELECT FROM a")

@@ -22,6 +22,7 @@
 #include "capture/old_values.h"
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
+#include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "state/replica/row_storage.h"
 
@@ -463,6 +464,12 @@ bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, Lo
 
 /* ---- prefetching ---- */
 
+static void cancel_prefetch(void)
+{
+	if (provisional.row_requested)
+		release_row();
+}
+
 void row_locks_prefetch(QueryDesc *query)
 {
 	LockWanted wanted = {0};
@@ -491,6 +498,7 @@ void row_locks_prefetch(QueryDesc *query)
 		provisional.row = wanted.spec;
 		provisional.row_number = lock_acquire_begin(&wanted);
 		provisional.row_requested = provisional.row_number != 0;
+		remote_on_full_node = cancel_prefetch;
 	}
 	table_close(wanted.rel, NoLock);
 }

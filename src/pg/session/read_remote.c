@@ -123,6 +123,21 @@ static void encode_snapshot(StringInfo request, NdGroupId group, Snapshot snapsh
 	encode_view(request, group, read_view_of(snapshot));
 }
 
+static bool has_all_groups(NdNodeId node, const Bitmapset *groups)
+{
+	for (int group = -1; (group = bms_next_member(groups, group)) >= 0;)
+	{
+		NdNodeId nodes[RAFT_MEMBERS_MAX];
+		uint32 count = replicas_ready_nodes((NdGroupId) group, nodes);
+
+		while (count > 0 && nodes[count - 1] != node)
+			count--;
+		if (count == 0)
+			return false;
+	}
+	return true;
+}
+
 static bool can_use_node(NdGroupId group, NdNodeId node)
 {
 	dlist_iter iter;
@@ -132,6 +147,10 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 		const ReadView *view = dlist_container(ReadView, link, iter.cur);
 		const ClusterSnapshot *cluster = view->cluster;
 
+		/* The groups of a view of one node can only move together. */
+		if (view->node != 0 && bms_is_member((int) group, view->groups) &&
+			!has_all_groups(node, view->groups))
+			return false;
 		/* The other replicas may have committed too much since. */
 		if (read_export_find_loan(view, group, 0) != NULL &&
 			read_export_find_loan(view, group, node) == NULL)

@@ -218,28 +218,25 @@ bool link_is_lost(Link *link)
 	return link_was_lost(link);
 }
 
-bool link_receive(Link *link, StringInfo into)
+LinkResult link_receive(Link *link, StringInfo into, int timeout_ms)
 {
+	uint64 deadline_ms = monotonic_ms() + timeout_ms;
 	Message *message;
 
 	for (read_records(); (message = complete_message(link)) == NULL; read_records())
 	{
-		if (link->loss == LINK_NO_BRANCH)
-			ereport(ERROR,
-					(errcode(ERRCODE_TOO_MANY_CONNECTIONS),
-					 errmsg("node %u has no free process for this transaction", link->peer),
-					 errdetail("The transaction needs rows of that node, and has waited for "
-							   "nodedb.commit_timeout."),
-					 errhint("Retry the transaction, or increase nodedb.max_branches on that "
-							 "node.")));
+		uint64 now_ms = monotonic_ms();
+
 		if (link_was_lost(link))
-			return false;
+			return link->loss == LINK_NO_BRANCH ? LINK_WAS_REFUSED : LINK_WAS_LOST;
 		CHECK_FOR_INTERRUPTS();
-		wait_for_relay();
+		if (now_ms >= deadline_ms)
+			return LINK_TIMED_OUT;
+		latch_wait((long) Min(POLL_MS, deadline_ms - now_ms), wait_event);
 	}
 	appendBinaryStringInfo(into, message->data, (int) message->len);
 	free_message(message);
-	return true;
+	return LINK_RECEIVED;
 }
 
 char *link_poll(Link *link, Size *len)
@@ -361,12 +358,12 @@ static Link *add_link(NdNodeId peer, uint64 id)
 	return link;
 }
 
-Link *link_open(NdNodeId node)
+Link *link_open(NdNodeId node, int wait_ms)
 {
 	LinkOpen open = {.database = databases_current_id(),
 					 .pid =
 						 MyProc->lockGroupLeader != NULL ? MyProc->lockGroupLeader->pid : MyProcPid,
-					 .timeout_ms = (uint32) nodedb_commit_timeout};
+					 .timeout_ms = (uint32) wait_ms};
 	uint64 counter = pg_atomic_add_fetch_u64(&link_shared->links_opened, 1);
 	Link *link =
 		add_link(node, ((uint64) nodedb_shared->incarnation << LINK_COUNTER_BITS) + counter);

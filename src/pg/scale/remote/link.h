@@ -13,8 +13,11 @@
 
 typedef struct Link Link;
 
-/* Ask `node` for a branch in the current database. This does not wait: the first message asks. */
-extern Link *link_open(NdNodeId node);
+/*
+ * Ask `node` for a branch in the current database. This does not wait: the first message asks. The
+ * node refuses the link if it has no free branch within `wait_ms`.
+ */
+extern Link *link_open(NdNodeId node, int wait_ms);
 
 /*
  * Send a message. Waits only for buffer space, and serves interrupts meanwhile. After an error the
@@ -24,12 +27,19 @@ extern void link_send(Link *link, const char *data, Size len);
 /* The same for a short message in an abort callback: no error, and no interrupt is served. */
 extern void link_send_quietly(Link *link, const char *data, Size len);
 
+typedef enum LinkResult
+{
+	LINK_RECEIVED,
+	LINK_TIMED_OUT,
+	LINK_WAS_REFUSED, /* the node had no free branch, so no message was served */
+	LINK_WAS_LOST
+} LinkResult;
+
 /*
- * Wait for the next message and append it to `into`. Returns false if the link is lost. Raises
- * 53300 if the node has had no free branch for nodedb.commit_timeout. Interrupts are served, and a
- * message that an error has interrupted is returned whole by the next call.
+ * Wait for the next message and append it to `into`. Interrupts are served, and a message that an
+ * error has interrupted is returned whole by the next call.
  */
-extern bool link_receive(Link *link, StringInfo into);
+extern LinkResult link_receive(Link *link, StringInfo into, int timeout_ms);
 
 /* Cancel the last message, if the branch is serving it or has yet to. Raises no error. */
 extern void link_cancel(Link *link);

@@ -4,6 +4,8 @@
  * | Event | Result |
  * |---|---|
  * | A branch is lost, or its node has dropped the replica | If the transaction has no changes, no open scan and no tuple IDs from the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
+ * | A request waits on a node that is not ready, or a branch's first request on one that lags | The branch is closed and counts as lost, if all its groups can continue on better nodes. |
+ * | A node has no free branch | The replicas are tried in turn, with growing waits. 53300 after nodedb.commit_timeout. |
  * | No replica can be reached | 57P03 after nodedb.commit_timeout |
  * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
  * | The coordinator ends | Its links close, and the branches roll back. |
@@ -42,19 +44,25 @@
 /* A base must stay inside the certifier's window, so COMMIT renews one that is older than this. */
 #define BASE_AGE_MS 100
 #define PLACE_RETRY_MS 20
+#define BRANCH_WAIT_MS_MIN 100 /* for a free branch, before the next replica is tried */
+/* A request looks at its node's health at these intervals. Leaving a branch in use costs more. */
+#define FIRST_REPLY_CHECK_MS 250
+#define REPLY_CHECK_MS 1000
 /* A branch with changes in this many groups gets another only if no replica has fewer. */
 #define CHANGED_GROUPS_PER_BRANCH 2
 
 typedef struct Branch
 {
 	NdNodeId node;
-	Link *link;		 /* NULL: lost or released */
-	uint32 level;	 /* the innermost transaction level that the branch shares with this backend */
-	uint32 number;	 /* of the last request */
-	bool busy;		 /* that request has had no reply */
-	int replayed;	 /* how many of the shared requests it has run */
-	List *closed;	 /* cursors to close with the next request */
-	uint32 honoured; /* from its last reply */
+	Link *link;	   /* NULL: lost or released */
+	uint32 level;  /* the innermost transaction level that the branch shares with this backend */
+	uint32 number; /* of the last request */
+	bool busy;	   /* that request has had no reply */
+	bool has_replied;
+	bool was_refused;	  /* its node had no free process */
+	int replayed;		  /* how many of the shared requests it has run */
+	List *closed;		  /* cursors to close with the next request */
+	uint32 honoured;	  /* from its last reply */
 	uint64 default_index; /* likewise: the node's watermark of group 1 */
 } Branch;
 
@@ -85,12 +93,22 @@ typedef struct SharedRequest
 	StringInfoData bytes;
 } SharedRequest;
 
+/* The state of one request's search for a replica that serves it. */
+typedef struct PlaceSearch
+{
+	TimestampTz began;	/* at the first refusal; 0 before it */
+	List *refused;		/* the nodes that have been tried in this pass */
+	NdNodeId full_node; /* one of them that had no free branch, or 0 */
+} PlaceSearch;
+
 /* All of it is in TopTransactionContext. */
 static struct
 {
 	Place *places; /* by group; NULL until the first is needed */
 	List *branches;
 	List *shared;
+	List *abandoned;	/* the nodes that it has stopped waiting for */
+	NdNodeId last_node; /* that has served a request for a group */
 	bool spreads_places;
 	bool shows_tids;
 	bool released;
@@ -104,6 +122,9 @@ static uint64 required[ENTRY_GROUPS_MAX + 1];
 static NdNodeId tid_nodes[ENTRY_GROUPS_MAX + 1];
 
 int remote_tables_empty = 0;
+void (*remote_on_full_node)(void) = NULL;
+
+static bool should_abandon(const Branch *branch);
 
 /* ---- branches ---- */
 
@@ -121,7 +142,7 @@ static Branch *find_branch(NdNodeId node)
 	return NULL;
 }
 
-static Branch *open_branch(NdNodeId node)
+static Branch *open_branch(NdNodeId node, int wait_ms)
 {
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 	Branch *branch = palloc0(sizeof(Branch));
@@ -129,7 +150,7 @@ static Branch *open_branch(NdNodeId node)
 	current.branches = lappend(current.branches, branch);
 	branch->node = node;
 	branch->level = 1;
-	branch->link = link_open(node);
+	branch->link = link_open(node, wait_ms);
 	MemoryContextSwitchTo(caller);
 	return branch;
 }
@@ -178,6 +199,31 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 	pfree(message->data);
 }
 
+/* Returns false, and closes the branch, if it is lost or no longer worth waiting for. */
+static bool receive_message(Branch *branch, StringInfo message)
+{
+	int check_ms = branch->has_replied ? REPLY_CHECK_MS : FIRST_REPLY_CHECK_MS;
+	LinkResult result;
+
+	do
+		result = link_receive(branch->link, message, check_ms);
+	while (result == LINK_TIMED_OUT && !should_abandon(branch));
+	if (result == LINK_RECEIVED)
+		return true;
+	close_branch(branch);
+	branch->was_refused = result == LINK_WAS_REFUSED;
+	if (branch->was_refused)
+		replicas_note_busy(branch->node);
+	if (result == LINK_TIMED_OUT)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+		current.abandoned = lappend_int(current.abandoned, (int) branch->node);
+		MemoryContextSwitchTo(caller);
+	}
+	return false;
+}
+
 /* Returns the reply behind its number, or NULL if the branch is lost. */
 static StringInfo receive_reply(Branch *branch)
 {
@@ -189,13 +235,11 @@ static StringInfo receive_reply(Branch *branch)
 	do
 	{
 		resetStringInfo(message);
-		if (!link_receive(branch->link, message))
-		{
-			close_branch(branch);
+		if (!receive_message(branch, message))
 			return NULL;
-		}
 	} while (pq_getmsgint(message, 4) != branch->number);
 	branch->busy = false;
+	branch->has_replied = true;
 	return message;
 }
 
@@ -300,56 +344,122 @@ static int load_of(const Branch *branch)
 	return count;
 }
 
-/*
- * Prefer the replica whose tuple IDs the session knows, then one on which the transaction has a
- * branch, and then the first, which is the leader.
- * A branch's changes stay on its node as dead rows, so a load of many groups is spread evenly.
- */
-static Branch *choose_branch(NdGroupId group, const List *refused)
+/* The reasons against a replica, in the order of their weight. */
+typedef struct Drawbacks
+{
+	bool lacks_snapshot; /* a statement that is running would fail there */
+	bool splits_groups;	 /* another group of the lost branch has gone elsewhere */
+	ReplicaRank rank;
+	bool has_other_tids; /* than those that the session knows */
+	int load;
+} Drawbacks;
+
+static Drawbacks weigh_replica(NdGroupId group, NdNodeId node, const PlaceSearch *search)
+{
+	const Branch *branch = find_branch(node);
+	Drawbacks result = {.lacks_snapshot = !remote_view_can_use(group, node),
+						.splits_groups =
+							search->began != 0 && (branch == NULL || node != current.last_node),
+						.rank = replicas_rank(node),
+						.has_other_tids = node != tid_nodes[group],
+						.load = load_of(branch)};
+
+	if ((branch != NULL && result.rank == REPLICA_RANK_BUSY) ||
+		(!result.has_other_tids && result.rank <= REPLICA_RANK_LAGGING))
+		result.rank = REPLICA_RANK_READY;
+	/* A branch's changes stay on its node as dead rows, so a load of many groups is spread. */
+	if (branch != NULL && result.load < CHANGED_GROUPS_PER_BRANCH && !current.spreads_places)
+		result.load = -1;
+	return result;
+}
+
+static bool is_better(const Drawbacks *a, const Drawbacks *b)
+{
+	if (a->lacks_snapshot != b->lacks_snapshot)
+		return b->lacks_snapshot;
+	if (a->splits_groups != b->splits_groups)
+		return b->splits_groups;
+	if (a->rank != b->rank)
+		return a->rank < b->rank;
+	if (a->has_other_tids != b->has_other_tids)
+		return b->has_other_tids;
+	return a->load < b->load;
+}
+
+static long search_duration_ms(const PlaceSearch *search)
+{
+	return search->began == 0
+			   ? 0
+			   : TimestampDifferenceMilliseconds(search->began, GetCurrentTimestamp());
+}
+
+/* The waits double, so that a transaction reaches the front of a long queue in the end. */
+static int branch_wait_ms(const PlaceSearch *search)
+{
+	long spent_ms = search_duration_ms(search);
+
+	return (int) Max(BRANCH_WAIT_MS_MIN, Min(spent_ms, nodedb_commit_timeout - spent_ms));
+}
+
+/* The one rule for choosing a replica. Among equals, it takes the first, which is the leader. */
+static Branch *choose_branch(NdGroupId group, const PlaceSearch *search)
 {
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
 	uint32 count = replicas_ready_nodes(group, nodes);
 	NdNodeId best = 0;
-	int lowest_load = INT_MAX;
-	NdNodeId fallback = 0; /* it lacks a cluster snapshot that is in use */
+	Drawbacks least = {0};
 
-	for (uint32 i = 0; i < count; i++)
-		if (nodes[i] == tid_nodes[group] && !list_member_int(refused, (int) nodes[i]) &&
-			remote_view_can_use(group, nodes[i]))
-			return find_branch(nodes[i]) != NULL ? find_branch(nodes[i]) : open_branch(nodes[i]);
 	for (uint32 i = 0; i < count; i++)
 	{
-		Branch *branch = find_branch(nodes[i]);
-		int load = load_of(branch);
+		Drawbacks drawbacks = weigh_replica(group, nodes[i], search);
 
-		if (list_member_int(refused, (int) nodes[i]))
+		if (list_member_int(search->refused, (int) nodes[i]) ||
+			(best != 0 && !is_better(&drawbacks, &least)))
 			continue;
-		if (!remote_view_can_use(group, nodes[i]))
-		{
-			fallback = nodes[i];
-			continue;
-		}
-		if (branch != NULL && load < CHANGED_GROUPS_PER_BRANCH && !current.spreads_places)
-			return branch;
-		if (load < lowest_load)
-		{
-			best = nodes[i];
-			lowest_load = load;
-		}
+		best = nodes[i];
+		least = drawbacks;
 	}
-	if (best == 0)
-		best = fallback;
-	if (best == 0)
+	/* Waiting for a free branch is better than starting where the transaction is likely to fail. */
+	if (best == 0 || (search->full_node != 0 &&
+					  (least.lacks_snapshot ||
+					   least.rank > Max(REPLICA_RANK_LAGGING, replicas_rank(search->full_node)))))
 		return NULL;
-	return find_branch(best) != NULL ? find_branch(best) : open_branch(best);
+	return find_branch(best) != NULL ? find_branch(best)
+									 : open_branch(best, branch_wait_ms(search));
 }
 
-/* The nodes that have refused a request, and when to give up. */
-typedef struct PlaceSearch
+static void note_refusal(PlaceSearch *search, const Branch *branch)
 {
-	List *refused;
-	TimestampTz deadline; /* 0: not set yet */
-} PlaceSearch;
+	if (search->began == 0)
+		search->began = GetCurrentTimestamp();
+	search->refused = lappend_int(search->refused, (int) branch->node);
+	if (!branch->was_refused)
+		return;
+	search->full_node = branch->node;
+	if (remote_on_full_node != NULL)
+		remote_on_full_node();
+}
+
+pg_noreturn static void raise_no_replica(NdGroupId group, const PlaceSearch *search)
+{
+	if (search->full_node != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_TOO_MANY_CONNECTIONS),
+				 errmsg("node %u has no free process for this transaction", search->full_node),
+				 errdetail("No other replica of data group %u could serve the transaction within "
+						   "nodedb.commit_timeout.",
+						   group),
+				 errhint("Retry the transaction, or increase nodedb.max_branches on the group's "
+						 "nodes.")));
+	ereport(ERROR,
+			(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+			 errmsg("could not reach a replica of data group %u within %d ms", group,
+					nodedb_commit_timeout),
+			 errdetail("This node does not store the group's rows, and no connected node can "
+					   "serve them."),
+			 errhint("See nodedb.replicas and nodedb.health. A node serves no rows while it is "
+					 "starting, or if its nodedb.max_branches is 0.")));
+}
 
 static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 {
@@ -366,22 +476,18 @@ static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 				 errmsg("cannot use data group %u because this node was removed from its cluster",
 						group),
 				 errhint("Connect to another node.")));
-	if (search->deadline == 0)
-		search->deadline =
-			TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
-	if (GetCurrentTimestamp() >= search->deadline)
-		ereport(ERROR,
-				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-				 errmsg("could not reach a replica of data group %u within %d ms", group,
-						nodedb_commit_timeout),
-				 errdetail("This node does not store the group's rows, and no connected node can "
-						   "serve them."),
-				 errhint("See nodedb.replicas and nodedb.health. A node serves no rows while it is "
-						 "starting, or if its nodedb.max_branches is 0.")));
-	/* This node's own replica may be waiting for the locks of this transaction. */
-	pg_atomic_write_u64(&move_shared->groups[group].unserved_at, GetCurrentTimestamp());
-	latch_sleep(PLACE_RETRY_MS, PG_WAIT_EXTENSION);
+	if (search->began == 0)
+		search->began = GetCurrentTimestamp();
+	if (search_duration_ms(search) >= nodedb_commit_timeout)
+		raise_no_replica(group, search);
+	if (search->full_node == 0)
+	{
+		/* This node's own replica may be waiting for the locks of this transaction. */
+		pg_atomic_write_u64(&move_shared->groups[group].unserved_at, GetCurrentTimestamp());
+		latch_sleep(PLACE_RETRY_MS, PG_WAIT_EXTENSION);
+	}
 	search->refused = NIL;
+	search->full_node = 0;
 }
 
 static Place *settle_place(NdGroupId group, PlaceSearch *search)
@@ -397,7 +503,7 @@ static Place *settle_place(NdGroupId group, PlaceSearch *search)
 	if (current.released)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
 						errmsg("cannot use data group %u while the transaction commits", group)));
-	while (place->branch == NULL && (place->branch = choose_branch(group, search->refused)) == NULL)
+	while (place->branch == NULL && (place->branch = choose_branch(group, search)) == NULL)
 		wait_for_replica(group, search);
 	return place;
 }
@@ -438,12 +544,47 @@ static void repeat_requests(Branch *branch, NdGroupId group, const List *request
 	PG_END_TRY();
 }
 
+static bool holds_nothing(const Place *place)
+{
+	return !place->changed && place->pins == 0 && !place->shows_tids;
+}
+
 static bool can_fail_over(NdGroupId group)
 {
 	const Place *place = place_of(group);
 
 	return place->pins == place->loose_pins && place->generation < (int) REDO_GENERATION_MAX &&
 		   !place->shows_tids && current.shared == NIL && redo_is_possible(group);
+}
+
+/* A node is abandoned once at most, so that a long query is not restarted again and again. */
+static bool has_better_replica(NdGroupId group)
+{
+	NdNodeId nodes[RAFT_MEMBERS_MAX];
+
+	for (uint32 i = 0, count = replicas_ready_nodes(group, nodes); i < count; i++)
+		if (replicas_rank(nodes[i]) <= REPLICA_RANK_BUSY && remote_view_can_use(group, nodes[i]) &&
+			!list_member_int(current.abandoned, (int) nodes[i]))
+			return true;
+	return false;
+}
+
+static bool should_abandon(const Branch *branch)
+{
+	ReplicaRank rank = replicas_rank(branch->node);
+	bool has_place = false;
+
+	if (rank != REPLICA_RANK_NOT_READY && (rank != REPLICA_RANK_LAGGING || branch->has_replied))
+		return false;
+	for (NdGroupId group = 0; group < nodedb_shared->max_groups; group++)
+	{
+		if (place_of(group)->branch != branch)
+			continue;
+		if (!(holds_nothing(place_of(group)) || can_fail_over(group)) || !has_better_replica(group))
+			return false;
+		has_place = true;
+	}
+	return has_place;
 }
 
 /* After an error, the group still has its old place and base. */
@@ -459,7 +600,7 @@ static void fail_over(NdGroupId group, PlaceSearch *search)
 		close_branch(place->branch);
 	for (;;)
 	{
-		while ((branch = choose_branch(group, search->refused)) == NULL)
+		while ((branch = choose_branch(group, search)) == NULL)
 			wait_for_replica(group, search);
 		/* A rollback to a later savepoint would undo the changes there. */
 		if (first_level > 0 && branch->level > first_level)
@@ -467,7 +608,7 @@ static void fail_over(NdGroupId group, PlaceSearch *search)
 		repeat_requests(branch, group, requests);
 		if (branch->link != NULL)
 			break;
-		search->refused = lappend_int(search->refused, (int) branch->node);
+		note_refusal(search, branch);
 	}
 	place->branch = branch;
 	place->generation++;
@@ -478,8 +619,8 @@ static void leave_place(NdGroupId group, PlaceSearch *search)
 {
 	Place *place = place_of(group);
 
-	search->refused = lappend_int(search->refused, (int) place->branch->node);
-	if (!place->changed && place->pins == 0 && !place->shows_tids)
+	note_refusal(search, place->branch);
+	if (holds_nothing(place))
 	{
 		place->branch = NULL;
 		tid_epoch++;
@@ -597,6 +738,7 @@ static StringInfo receive_from_place(Place *place, RemoteHeader *header,
 		tid_nodes[header->group] = place->branch->node;
 	}
 	place->base_time = GetCurrentTimestamp();
+	current.last_node = place->branch->node;
 	remote_require(header->group, base);
 	return reply;
 }

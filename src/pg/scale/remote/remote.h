@@ -35,6 +35,11 @@ extern NdNodeId remote_live_place(NdGroupId group);
 extern void remote_show_tids(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
+/*
+ * Called when a node has had no free branch. It releases the locks that the statement does not need
+ * yet, because the transactions that have the branches may be waiting for them.
+ */
+extern void (*remote_on_full_node)(void);
 
 /*
  * Make the branch apply the group's log up to `index` before it serves this transaction's next

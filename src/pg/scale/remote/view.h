@@ -39,7 +39,7 @@ extern void remote_view_encode(StringInfo request, NdGroupId group, Snapshot sna
 /* Any snapshot or NULL, with its view and command ID, for storage_get_snapshot() in a branch. */
 extern void remote_view_put_snapshot(StringInfo out, NdGroupId group, Snapshot snapshot);
 
-/* Whether `node` can show the group under all cluster snapshots that are in use. */
+/* Whether `node` can show the group under all views that are in use. */
 extern bool remote_view_can_use(NdGroupId group, NdNodeId node);
 
 /* session/read_remote.c provides these two, because it knows the statements. */

@@ -6,10 +6,13 @@
 #include "placement.h"
 #include "shmem.h"
 #include "util/hash_table.h"
+#include "util/monotonic.h"
 #include "util/relcache_callbacks.h"
 
 #include "catalog/pg_class.h"
 #include "utils/inval.h"
+
+#define BUSY_MS 1000
 
 typedef struct SharedGroup
 {
@@ -24,6 +27,8 @@ typedef struct SharedReplicas
 	pg_atomic_uint32 partial;
 	pg_atomic_uint32 remote_groups; /* how many groups are not ready here */
 	pg_atomic_uint64 change_count;
+	/* Backends write it. Nodes whose IDs share an element only look busy together. */
+	pg_atomic_uint64 busy_until_ms[RAFT_MEMBERS_MAX];
 	SharedGroup groups[ENTRY_GROUPS_MAX + 1];
 } SharedReplicas;
 
@@ -52,6 +57,8 @@ void replicas_shmem_init(void *at, bool found)
 	pg_atomic_init_u32(&shared->partial, 0);
 	pg_atomic_init_u64(&shared->change_count, 0);
 	pg_atomic_init_u32(&shared->remote_groups, 0);
+	for (int i = 0; i < RAFT_MEMBERS_MAX; i++)
+		pg_atomic_init_u64(&shared->busy_until_ms[i], 0);
 	for (NdGroupId group = 0; group <= ENTRY_GROUPS_MAX; group++)
 	{
 		pg_atomic_init_u32(&shared->groups[group].local_state, REPLICA_READY);
@@ -149,13 +156,36 @@ void replicas_get(NdGroupId group, NodeGroupReplicas *out)
 	SpinLockRelease(&entry->lock);
 }
 
+static ReplicaRank rank_member(const NodeMember *member, const MemberHealth *health)
+{
+	uint32 reason = member_health_reason(health);
+
+	if (reason == SERVING_DAMAGED)
+		return REPLICA_RANK_DAMAGED;
+	if (!serving_reason_is_healthy(reason) && reason != SERVING_STOPPING)
+		return REPLICA_RANK_NOT_READY;
+	if (member->drained != 0 || reason != SERVING_READY)
+		return REPLICA_RANK_DRAINED;
+	if (health->known && health->said.catch_up_ms >= HEALTH_CAUGHT_UP_MS)
+		return REPLICA_RANK_LAGGING;
+	if (monotonic_ms() <
+		pg_atomic_read_u64(&shared->busy_until_ms[member->node % RAFT_MEMBERS_MAX]))
+		return REPLICA_RANK_BUSY;
+	return REPLICA_RANK_READY;
+}
+
 /* This takes no lock, because a wrong answer only selects a replica that may refuse a request. */
-static uint32 reported_reason(NdNodeId node)
+ReplicaRank replicas_rank(NdNodeId node)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node == node)
-			return member_health_reason(&nodedb_shared->member_health[i].seen);
-	return SERVING_READY;
+			return rank_member(&nodedb_shared->members[i], &nodedb_shared->member_health[i].seen);
+	return REPLICA_RANK_READY;
+}
+
+void replicas_note_busy(NdNodeId node)
+{
+	pg_atomic_write_u64(&shared->busy_until_ms[node % RAFT_MEMBERS_MAX], monotonic_ms() + BUSY_MS);
 }
 
 /* A transaction cannot leave a replica that has its changes, so it should start on a sound one. */
@@ -164,26 +194,9 @@ static uint32 omit_damaged_nodes(NdNodeId *nodes, uint32 count)
 	uint32 sound_count = 0;
 
 	for (uint32 i = 0; i < count; i++)
-		if (reported_reason(nodes[i]) != SERVING_DAMAGED)
+		if (replicas_rank(nodes[i]) != REPLICA_RANK_DAMAGED)
 			nodes[sound_count++] = nodes[i];
 	return sound_count > 0 ? sound_count : count;
-}
-
-/* A request would wait on these nodes, but they remain the last resort. */
-static void put_lagging_nodes_last(NdNodeId *nodes, uint32 count)
-{
-	uint32 current_count = 0;
-
-	for (uint32 i = 0; i < count; i++)
-	{
-		NdNodeId node = nodes[i];
-		uint32 reason = reported_reason(node);
-
-		if (reason == SERVING_NOT_APPLYING || reason == SERVING_BEHIND)
-			continue;
-		nodes[i] = nodes[current_count];
-		nodes[current_count++] = node;
-	}
 }
 
 uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
@@ -206,7 +219,6 @@ uint32 replicas_ready_nodes(NdGroupId group, NdNodeId *nodes)
 			nodes[0] = replica->node;
 		}
 	}
-	put_lagging_nodes_last(nodes, count);
 	return omit_damaged_nodes(nodes, count);
 }
 

@@ -42,6 +42,24 @@ extern uint64 replicas_changed_at(NdGroupId group);
 
 /* What the raft worker published last. */
 extern void replicas_get(NdGroupId group, NodeGroupReplicas *out);
+
+/*
+ * How well another node can serve a transaction's rows, from best to worst. It comes from health
+ * reports and can be out of date, so it only decides which replica is asked first.
+ */
+typedef enum ReplicaRank
+{
+	REPLICA_RANK_READY,
+	REPLICA_RANK_BUSY, /* it has just had no free branch */
+	REPLICA_RANK_LAGGING,
+	REPLICA_RANK_DRAINED, /* or it is shutting down */
+	REPLICA_RANK_NOT_READY,
+	REPLICA_RANK_DAMAGED
+} ReplicaRank;
+
+extern ReplicaRank replicas_rank(NdNodeId node);
+/* The node has refused a transaction for lack of a free branch. */
+extern void replicas_note_busy(NdNodeId node);
 /*
  * The other connected nodes that have a ready replica, with the leader first. Nodes with damaged
  * tables are omitted unless there is no other. `nodes` has room for RAFT_MEMBERS_MAX.

@@ -1,0 +1,82 @@
+#!/usr/bin/env python3
+"""Transactions go around a replica that is stalled, full or drained.
+
+Nodes 1 to 3 hold groups 2 and 3, and node 1 leads both, so it is the first choice. The sessions run
+on node 4, which holds neither.
+"""
+from harness import equal, long_test, main, poll, setup, test
+from lock_sessions import Sessions
+import replicas
+from scenario import make
+from workers import paused
+
+BRANCHES_MAX = 4
+setup(nodes=4, factor=3, init_options="data_groups => 3",
+      conf=[f"nodedb.max_branches = {BRANCHES_MAX}", "nodedb.auto_rebalance = off"])
+
+HERE = 4
+REPLICAS = (1, 2, 3)
+TOTAL = "SELECT (SELECT sum(n) FROM a) + (SELECT sum(n) FROM b)"
+HOLD = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM a"
+
+
+def branch_nodes(c, session):
+    return [node for node in REPLICAS if c.execute(
+        node, "SELECT FROM pg_stat_activity WHERE application_name = $1",
+        f"node {HERE}, pid {session.pid}", consistency="local")]
+
+
+def first_choice(c):
+    with Sessions(c) as s:
+        return branch_nodes(c, s.on(HERE, HOLD))
+
+
+def prepare(c):
+    if c.value(1, "SELECT to_regclass('a')") is None:
+        for table, group in ("a", 2), ("b", 3):
+            replicas.place(c, group, REPLICAS)
+            make(c, f"CREATE TABLE {table} (id int PRIMARY KEY, n int)",
+                 f"INSERT INTO {table} SELECT generate_series(1, 100), 0",
+                 f"SELECT nodedb.place_table('{table}', {group})")
+    c.execute(2, "UPDATE a SET n = 0 WHERE n <> 0; UPDATE b SET n = 0 WHERE n <> 0")
+
+    def prefers_node_1():
+        for group, leader in (1, 2), (2, 1), (3, 1):
+            c.lead(group, leader)
+        return first_choice(c) == [1]
+
+    for group in 2, 3:
+        c.lead(group, 2)  # only a leader that was chosen by hand stays
+    poll("node 1 to be the first choice", prefers_node_1)
+
+
+@test
+def a_full_replica_is_passed_over(c):
+    """Both groups of the statement must move to the same node, which has its snapshot."""
+    for pushdown in "on", "off":
+        prepare(c)
+        with Sessions(c) as s:
+            equal([branch_nodes(c, s.on(HERE, HOLD)) for _ in range(BRANCHES_MAX)],
+                  [[1]] * BRANCHES_MAX)
+            late = s.on(HERE, f"SET nodedb.statement_retries = 0; SET nodedb.pushdown = {pushdown}")
+            equal(late.run("BEGIN; " + TOTAL), [("0",)])
+            late.run("UPDATE a SET n = 1 WHERE id = 1; COMMIT")
+
+
+@long_test
+def requests_leave_a_replica_that_stalls(c):
+    prepare(c)
+    with Sessions(c) as s:
+        writer = s.on(HERE, "BEGIN; UPDATE a SET n = 1 WHERE id = 1")
+        reader = s.on(HERE, "SET nodedb.statement_retries = 0")
+        equal(branch_nodes(c, writer), [1])
+        with paused(c, 1, "applier"):
+            c.execute(2, "UPDATE a SET n = 2 WHERE id = 2")
+            writer.connection.send("SELECT sum(n) FROM a")
+            equal(reader.run(TOTAL), [("2",)])
+            equal(writer.result(), [("3",)])
+            writer.run("COMMIT")
+            equal(reader.run(TOTAL), [("3",)])
+
+
+main()
