@@ -79,4 +79,24 @@ def requests_leave_a_replica_that_stalls(c):
             equal(reader.run(TOTAL), [("3",)])
 
 
+@test
+def a_drain_waits_for_the_transactions_of_other_nodes(c):
+    prepare(c)
+    with Sessions(c) as s:
+        holder = s.on(HERE, HOLD + "; UPDATE a SET n = 1 WHERE id = 1")
+        equal(branch_nodes(c, holder), [1])
+        admin = s.on(2)
+        admin.connection.send("SELECT nodedb.drain_node(1)")
+        try:
+            poll("the drain to count the branch", lambda: c.execute(
+                HERE, "SELECT FROM nodedb.health WHERE node_id = 1 AND clients = 1 AND leads = 0"))
+            for _ in range(3):
+                equal(first_choice(c) != [1], True, "the drained node is avoided")
+            equal(admin.connection.waiting(), True, "the drain waits")
+            holder.run("UPDATE a SET n = 1 WHERE id = 2; COMMIT")
+            admin.result()
+        finally:
+            c.execute(2, "SELECT nodedb.resume_node(1)")
+
+
 main()

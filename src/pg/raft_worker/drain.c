@@ -14,13 +14,19 @@
  *
  * Sessions that connect after phase 1 and accept stale reads, such as monitoring and
  * administrators, are not terminated.
+ *
+ * Other nodes' transactions that have a branch here count as clients until phase 4, because some of
+ * them cannot continue on another replica. They are not terminated. New ones come here only if no
+ * other replica can serve them (scale/remote/README.md), and the drain does not wait for those.
  */
 #include "changes.h"
+#include "link_relay.h"
 #include "worker.h"
 
 #include "state/member/health.h"
 #include "node/change.h"
 #include "state/member/serving.h"
+#include "util/monotonic.h"
 
 #include <signal.h>
 
@@ -30,6 +36,7 @@
 #include "utils/timestamp.h"
 
 #define POOL_IDLE_MS 1000
+#define NOTICE_MS 1000		  /* until the other nodes know of the drain */
 #define PROBE_MEMORY_MS 60000 /* longer than the usual interval between health checks */
 
 /* Take the database from the applier, which runs as long as the node does. */
@@ -66,14 +73,19 @@ static uint32 count_clients(void)
 	return n;
 }
 
+static bool has_timed_out(TimestampTz since)
+{
+	return nodedb_drain_timeout >= 0 &&
+		   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_drain_timeout);
+}
+
 /* Terminate sessions that started before `since`, and return how many of them still exist. */
 static uint32 end_sessions(TimestampTz since)
 {
 	Oid database = replicated_database();
 	int caller = (int) pg_atomic_read_u32(&nodedb_health->drain_caller);
 	TimestampTz now = GetCurrentTimestamp();
-	bool all =
-		nodedb_drain_timeout >= 0 && TimestampDifferenceExceeds(since, now, nodedb_drain_timeout);
+	bool all = has_timed_out(since);
 	bool any_idle = TimestampDifferenceExceeds(since, now, nodedb_drain_delay);
 	uint32 n = 0;
 
@@ -111,6 +123,7 @@ uint32 drain_turn(void)
 {
 	static uint64 announced_at_ms = 0; /* 0 if phase 1 is skipped */
 	static TimestampTz since = 0;
+	static uint64 avoided_from_ms = 0;
 	static uint32 left = 0;
 	bool drained = node_drained(rw.node);
 	uint32 before = left;
@@ -138,9 +151,12 @@ uint32 drain_turn(void)
 			return count_clients();
 		pg_atomic_write_u32(&nodedb_health->drain_refuses, 1);
 		since = GetCurrentTimestamp();
+		avoided_from_ms = monotonic_ms() + NOTICE_MS;
 		before = UINT32_MAX;
 	}
 	left = end_sessions(since);
+	if (!has_timed_out(since))
+		left += link_relay_count_branches(avoided_from_ms);
 	if (left == 0 && before > 0)
 		ereport(LOG, (errmsg("nodedb: all clients of this drained node have disconnected")));
 	return left;

@@ -91,7 +91,7 @@ typedef struct RelayLink
 	PooledBranch *branch;	 /* at the branch, like all that follow */
 	dlist_node waiting_node; /* in `waiting` while `branch` is NULL */
 	LinkOpen open;
-	uint64 deadline_ms;
+	uint64 opened_ms;
 	uint32 canceled;
 } RelayLink;
 
@@ -337,7 +337,7 @@ static void accept_link(const LinkKey *key, const uint8 *payload)
 
 	memcpy(&link->open, payload, sizeof(LinkOpen));
 	link->received = 1;
-	link->deadline_ms = clock_ms + link->open.timeout_ms;
+	link->opened_ms = clock_ms;
 	dlist_push_tail(&waiting, &link->waiting_node);
 	assigns = true;
 }
@@ -422,7 +422,7 @@ static void assign_branches(void)
 			if (link->canceled != 0)
 				branch_pool_cancel(link->branch, link->canceled);
 		}
-		else if (clock_ms >= link->deadline_ms)
+		else if (clock_ms >= link->opened_ms + link->open.timeout_ms)
 			lose_link(link, LINK_NO_BRANCH);
 	}
 	pg_atomic_write_u32(&link_shared->links_wait, !dlist_is_empty(&waiting));
@@ -487,6 +487,20 @@ void link_relay_turn(uint64 now_ms)
 	dlist_foreach (iter, &peers)
 		while (send_one_message(dlist_container(Peer, node, iter.cur)))
 			continue;
+}
+
+uint32 link_relay_count_branches(uint64 opened_before_ms)
+{
+	uint32 count = 0;
+	HASH_SEQ_STATUS scan;
+	const RelayLink *link;
+
+	if (!active)
+		return 0;
+	hash_seq_init(&scan, links);
+	while ((link = hash_seq_search(&scan)) != NULL)
+		count += link->key.at_branch && link->opened_ms < opened_before_ms;
+	return count;
 }
 
 void link_relay_start(void)
