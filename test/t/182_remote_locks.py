@@ -245,7 +245,7 @@ def a_transaction_waits_for_a_free_branch(c):
     make_counters(c, "scarce")
     with Sessions(c) as s:
         holders = [s.on(REMOTE, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM scarce")
-                   for _ in range(2 * BRANCHES_MAX)]
+                   for _ in range(2 * (BRANCHES_MAX - 1))]  # each replica reserves one
         late = s.on(REMOTE, "SET nodedb.commit_timeout = '1s'")
         fails("53300", late.run, "SELECT FROM scarce")
         late.run("RESET nodedb.commit_timeout")

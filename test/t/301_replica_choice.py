@@ -4,13 +4,16 @@
 Nodes 1 to 3 hold groups 2 and 3, and node 1 leads both, so it is the first choice. The sessions run
 on node 4, which holds neither.
 """
-from harness import equal, long_test, main, poll, setup, test
+import contextlib
+
+from harness import equal, fails, long_test, main, poll, setup, test
 from lock_sessions import Sessions
 import replicas
 from scenario import make
 from workers import paused
 
 BRANCHES_MAX = 4
+FIRST_BRANCHES = 3  # the last one is for a transaction that already has a branch
 setup(nodes=4, factor=3, init_options="data_groups => 3",
       conf=[f"nodedb.max_branches = {BRANCHES_MAX}", "nodedb.auto_rebalance = off"])
 
@@ -56,8 +59,8 @@ def a_full_replica_is_passed_over(c):
     for pushdown in "on", "off":
         prepare(c)
         with Sessions(c) as s:
-            equal([branch_nodes(c, s.on(HERE, HOLD)) for _ in range(BRANCHES_MAX)],
-                  [[1]] * BRANCHES_MAX)
+            equal([branch_nodes(c, s.on(HERE, HOLD)) for _ in range(FIRST_BRANCHES)],
+                  [[1]] * FIRST_BRANCHES)
             late = s.on(HERE, f"SET nodedb.statement_retries = 0; SET nodedb.pushdown = {pushdown}")
             equal(late.run("BEGIN; " + TOTAL), [("0",)])
             late.run("UPDATE a SET n = 1 WHERE id = 1; COMMIT")
@@ -79,15 +82,26 @@ def requests_leave_a_replica_that_stalls(c):
             equal(reader.run(TOTAL), [("3",)])
 
 
+@contextlib.contextmanager
+def draining(c, sessions):
+    """Start to drain node 1, and yield the session that waits for it."""
+    admin = sessions.on(2)
+    admin.connection.send("SELECT nodedb.drain_node(1)")
+    try:
+        poll("the drain", lambda: c.execute(
+            HERE, "SELECT FROM nodedb.health WHERE node_id = 1 AND state = 'draining'"))
+        yield admin
+    finally:
+        c.execute(2, "SELECT nodedb.resume_node(1)")
+
+
 @test
 def a_drain_waits_for_the_transactions_of_other_nodes(c):
     prepare(c)
     with Sessions(c) as s:
         holder = s.on(HERE, HOLD + "; UPDATE a SET n = 1 WHERE id = 1")
         equal(branch_nodes(c, holder), [1])
-        admin = s.on(2)
-        admin.connection.send("SELECT nodedb.drain_node(1)")
-        try:
+        with draining(c, s) as admin:
             poll("the drain to count the branch", lambda: c.execute(
                 HERE, "SELECT FROM nodedb.health WHERE node_id = 1 AND clients = 1 AND leads = 0"))
             for _ in range(3):
@@ -95,8 +109,45 @@ def a_drain_waits_for_the_transactions_of_other_nodes(c):
             equal(admin.connection.waiting(), True, "the drain waits")
             holder.run("UPDATE a SET n = 1 WHERE id = 2; COMMIT")
             admin.result()
-        finally:
-            c.execute(2, "SELECT nodedb.resume_node(1)")
+
+
+@test
+def only_a_branch_that_holds_nothing_is_reclaimed(c):
+    prepare(c)
+    with Sessions(c) as s:
+        kept = [s.on(HERE, "BEGIN; " + sql + "; SELECT FROM a WHERE id = 3") for sql in (
+            "UPDATE a SET n = 1 WHERE id = 1", "DECLARE open CURSOR FOR SELECT sum(n) FROM a",
+            "SELECT ctid FROM a WHERE id = 2", "SELECT pg_relation_size('a')",
+            "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")]
+        simple = s.on(HERE, "BEGIN; SAVEPOINT s; SET nodedb.pushdown = off;"
+                      " SELECT FROM a WHERE id = 1")
+        extended = s.on(HERE, "BEGIN")
+        extended.connection.execute("SELECT count(*) FROM a WHERE id > $1", 0)
+        for idle in simple, extended:
+            poll("the branch to end", lambda: not branch_nodes(c, idle))
+        equal([len(branch_nodes(c, session)) for session in kept], [1] * len(kept))
+        c.execute(2, "UPDATE a SET n = 5 WHERE id = 5")
+        equal(simple.run("UPDATE a SET n = n + 1 WHERE id = 5 RETURNING n"), [("6",)])
+        simple.run("ROLLBACK TO s; COMMIT")
+        equal(extended.run(TOTAL), [("5",)])
+        extended.run("COMMIT")
+        equal(kept[1].run("FETCH open"), [("0",)])
+
+
+@test
+def full_pools_still_serve_a_second_branch(c):
+    """The drain makes a transaction of node 1 take its next group elsewhere."""
+    prepare(c)
+    with Sessions(c) as s:
+        holders = [s.on(HERE, HOLD) for _ in range(len(REPLICAS) * FIRST_BRANCHES)]
+        fails("53300", s.on(HERE, "SET nodedb.commit_timeout = 500").run, "SELECT FROM a")
+        first = next(holder for holder in holders if branch_nodes(c, holder) == [1])
+        with draining(c, s) as admin:
+            first.run("SELECT FROM b")
+            equal(len(branch_nodes(c, first)), 2)
+            for holder in holders:
+                holder.run("COMMIT")
+            admin.result()
 
 
 main()

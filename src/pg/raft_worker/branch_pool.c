@@ -3,6 +3,12 @@
  *
  * A link gets the first idle process of its database, so that the last ones stay idle and exit.
  *
+ * Transactions that have branches on some nodes and wait for more could deadlock. So the last free
+ * branch is kept for a transaction that has all others that it can need, the one before it for a
+ * transaction that lacks two, and so on. If a transaction with k branches must wait, the one that was
+ * admitted last had at least k, and now has more. Such a chain of waits cannot be a cycle. The
+ * reserve is a quarter of the pool at most.
+ *
  * Invariants:
  * 1. A process gets a link only after it has finished the previous one, and never after it has been
  *    asked to exit.
@@ -18,6 +24,7 @@
 
 #include <signal.h>
 
+#define RESERVE_DIVISOR 4
 #define IDLE_MS 10000
 #define ROLLBACK_MS 20 /* so long, waiting for a rollback is cheaper than starting a process */
 
@@ -161,6 +168,15 @@ void branch_pool_begin_pass(uint64 now_ms)
 									  worker_slots_branches_max() * sizeof(PooledBranch));
 	pass++;
 	pass_ms = now_ms;
+}
+
+bool branch_pool_admits(uint32 other_branches)
+{
+	int size = worker_slots_branches_max();
+	int64 reserve = Min((int) nodedb_shared->n_members - 2, size / RESERVE_DIVISOR);
+
+	return size - (int64) pg_atomic_read_u32(&link_shared->open_branches) >
+		   Max(reserve - other_branches, 0);
 }
 
 PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open, void *owner)

@@ -10,6 +10,8 @@ typedef struct PooledBranch PooledBranch;
 
 /* Call this before offering the waiting links to branch_pool_assign(), oldest first. */
 extern void branch_pool_begin_pass(uint64 now_ms);
+/* Whether a transaction that has so many branches on other nodes may take one of the free ones. */
+extern bool branch_pool_admits(uint32 other_branches);
 /* Give a link a branch. Returns NULL if the link must wait. `owner` is for branch_pool_reap(). */
 extern PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open,
 										void *owner);

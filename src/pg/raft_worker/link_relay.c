@@ -91,6 +91,7 @@ typedef struct RelayLink
 	PooledBranch *branch;	 /* at the branch, like all that follow */
 	dlist_node waiting_node; /* in `waiting` while `branch` is NULL */
 	LinkOpen open;
+	uint32 other_branches;
 	uint64 opened_ms;
 	uint32 canceled;
 } RelayLink;
@@ -331,11 +332,12 @@ static void read_port(int port)
 
 /* ---- records of other nodes ---- */
 
-static void accept_link(const LinkKey *key, const uint8 *payload)
+static void accept_link(const LinkKey *key, uint32 other_branches, const uint8 *payload)
 {
 	RelayLink *link = add_link(key);
 
 	memcpy(&link->open, payload, sizeof(LinkOpen));
+	link->other_branches = other_branches;
 	link->received = 1;
 	link->opened_ms = clock_ms;
 	dlist_push_tail(&waiting, &link->waiting_node);
@@ -356,7 +358,7 @@ static void receive_record(Peer *peer, const LinkRecord *record, const uint8 *pa
 
 		if (record->kind == LINK_OPEN && key.at_branch && record->len == sizeof(LinkOpen) &&
 			can_serve())
-			accept_link(&key, payload);
+			accept_link(&key, record->value, payload);
 		else if (record->kind != LINK_CLOSE)
 			enqueue_record(&peer->queue, &refusal, NULL);
 	}
@@ -415,7 +417,8 @@ static void assign_branches(void)
 	{
 		RelayLink *link = dlist_container(RelayLink, waiting_node, iter.cur);
 
-		link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open, link);
+		if (branch_pool_admits(link->other_branches))
+			link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open, link);
 		if (link->branch != NULL)
 		{
 			dlist_delete(&link->waiting_node);

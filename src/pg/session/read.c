@@ -802,6 +802,7 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 	tableam_scan_cover = outer;
 	read_own_ran(query);
 	read_export_after_run(query);
+	read_remote_after_run(query, call->count);
 }
 
 /* ---- utility statements ---- */

@@ -54,6 +54,8 @@ extern void read_remote_init(void);
  * cluster snapshot, this also gets the groups' indexes. Local groups are ignored.
  */
 extern void read_remote_pin(ReadView *view, const Bitmapset *groups);
+/* After ExecutorRun(): let idle branches end if the transaction has no query left that needs them. */
+extern void read_remote_after_run(QueryDesc *query, uint64 row_limit);
 
 /* Make the group's place wait as a read would, if that is necessary. */
 extern void read_remote_wait(NdGroupId group, ReadDemand demand);

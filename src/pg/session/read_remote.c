@@ -17,7 +17,9 @@
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
+#include "access/xact.h"
 #include "libpq/pqformat.h"
+#include "tcop/pquery.h"
 
 static void send_header(StringInfo out, ViewKind kind, uint32 id)
 {
@@ -165,6 +167,26 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 void read_remote_init(void)
 {
 	remote_view_source = (RemoteViewSource){.encode = encode_snapshot, .can_use = can_use_node};
+}
+
+/*
+ * The plan of the unnamed portal, and so its view, can last until the client's next statement. But
+ * once it has returned all rows, it never runs again.
+ */
+void read_remote_after_run(QueryDesc *query, uint64 row_limit)
+{
+	const ReadView *own = read_view_of(query->snapshot);
+	dlist_iter iter;
+
+	if (!replicas_lack_groups() || !IsTransactionBlock() || IsolationUsesXactSnapshot() ||
+		query->operation != CMD_SELECT || query->plannedstmt->hasModifyingCTE ||
+		ActivePortal == NULL || ActivePortal->queryDesc != query || ActivePortal->name[0] != '\0' ||
+		(row_limit != 0 && query->estate->es_processed >= row_limit))
+		return;
+	dlist_foreach (iter, read_view_list())
+		if (dlist_container(ReadView, link, iter.cur) != own || own->hold_count > 1)
+			return;
+	remote_park_branches();
 }
 
 /* ---- requests of their own ---- */

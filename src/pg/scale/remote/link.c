@@ -7,6 +7,7 @@
  *    that both send a large message therefore do not block each other.
  * 2. The outgoing ring always has room for a LINK_CLOSE for every link that the raft worker knows.
  * 3. A record is consumed only after the memory for it has been allocated.
+ * 4. While links are parked, only the timer's signal handler touches the links and the rings.
  */
 #include "link.h"
 
@@ -21,10 +22,12 @@
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "utils/memutils.h"
+#include "utils/timeout.h"
 
 #define CREDIT_BYTES_MIN (LINK_WINDOW_BYTES / 4)
-#define POLL_MS 1000		 /* notices a raft worker that has exited */
-#define QUIET_WAIT_MS 2000	 /* for room in the ring, while interrupts cannot be served */
+#define POLL_MS 1000	   /* notices a raft worker that has exited */
+#define QUIET_WAIT_MS 2000 /* for room in the ring, while interrupts cannot be served */
+#define PARK_MS 1000
 #define LINK_COUNTER_BITS 40 /* of an ID; the node's incarnation is in the others */
 
 typedef struct Message
@@ -43,8 +46,11 @@ struct Link
 	LinkOpen open;
 	bool (*has_ended)(void); /* set only at a branch's end */
 	bool announced;			 /* the raft worker must be told when the coordinator closes it */
-	LinkLoss loss;			 /* 0 while the link works */
-	int64 credit;			 /* bytes that may be sent now */
+	bool has_branch;		 /* a message has arrived */
+	bool is_spare;
+	bool was_reclaimed;
+	LinkLoss loss; /* 0 while the link works */
+	int64 credit;  /* bytes that may be sent now */
 	uint32 credit_owed;
 	uint32 messages_sent;
 	dlist_head messages; /* received; only the last one can be incomplete */
@@ -55,6 +61,8 @@ static MemoryContext link_context =
 static dlist_head links = DLIST_STATIC_INIT(links);
 static int link_count = 0;
 static uint32 wait_event;
+static volatile sig_atomic_t is_parked = false;
+static TimeoutId park_timeout = MAX_TIMEOUTS; /* not registered yet */
 
 static int my_port(void)
 {
@@ -98,6 +106,64 @@ static void disconnect_link(Link *link)
 	link->announced = false;
 	if (link->loss == 0)
 		link->loss = LINK_LOST;
+}
+
+/* ---- parking ---- */
+
+/* This is a signal handler. It only copies to the ring and sets a latch. */
+static void reclaim_spare_links(void)
+{
+	dlist_iter iter;
+
+	if (!is_parked)
+		return;
+	dlist_foreach (iter, &links)
+	{
+		Link *link = dlist_container(Link, node, iter.cur);
+
+		if (!link->is_spare)
+			continue;
+		disconnect_link(link);
+		link->was_reclaimed = true;
+	}
+}
+
+static void unpark_links(void)
+{
+	if (!is_parked)
+		return;
+	is_parked = false;
+	pg_compiler_barrier();
+	disable_timeout(park_timeout, false);
+}
+
+void link_park(const List *spare_links)
+{
+	dlist_iter iter;
+
+	unpark_links();
+	if (park_timeout == MAX_TIMEOUTS)
+		park_timeout = RegisterTimeout(USER_TIMEOUT, reclaim_spare_links);
+	dlist_foreach (iter, &links)
+	{
+		Link *link = dlist_container(Link, node, iter.cur);
+
+		link->is_spare = list_member_ptr(spare_links, link);
+	}
+	pg_compiler_barrier();
+	is_parked = true;
+	enable_timeout_after(park_timeout, PARK_MS);
+}
+
+bool link_any_is_parked(void)
+{
+	return is_parked;
+}
+
+bool link_was_reclaimed(Link *link)
+{
+	unpark_links();
+	return link->was_reclaimed;
 }
 
 /* ---- receiving ---- */
@@ -188,6 +254,7 @@ static void read_records(void)
 {
 	LinkRecord record;
 
+	unpark_links();
 	while (link_port_peek(my_port(), LINK_IN, &record))
 	{
 		Link *link = find_link(&record);
@@ -236,6 +303,7 @@ LinkResult link_receive(Link *link, StringInfo into, int timeout_ms)
 	}
 	appendBinaryStringInfo(into, message->data, (int) message->len);
 	free_message(message);
+	link->has_branch = true;
 	return LINK_RECEIVED;
 }
 
@@ -288,12 +356,28 @@ static bool send_record(Link *link, LinkRecordKind kind, uint32 value, const voi
 	return false;
 }
 
+static uint32 count_branches(void)
+{
+	uint32 count = 0;
+	dlist_iter iter;
+
+	dlist_foreach (iter, &links)
+	{
+		const Link *link = dlist_container(Link, node, iter.cur);
+
+		count += link->has_branch && link->loss == 0;
+	}
+	return count;
+}
+
 static void send_message(Link *link, const char *data, Size len, bool quiet)
 {
 	Size sent = 0;
 
+	unpark_links();
 	if (link->has_ended == NULL && !link->announced)
-		link->announced = send_record(link, LINK_OPEN, 0, &link->open, sizeof(LinkOpen), quiet);
+		link->announced =
+			send_record(link, LINK_OPEN, count_branches(), &link->open, sizeof(LinkOpen), quiet);
 	do
 	{
 		Size piece = Min(len - sent, LINK_PIECE_BYTES);
@@ -322,6 +406,7 @@ void link_send_quietly(Link *link, const char *data, Size len)
 
 void link_cancel(Link *link)
 {
+	unpark_links();
 	if (link->announced && send_record(link, LINK_CANCEL, link->messages_sent, NULL, 0, true))
 		wake_relay();
 }
@@ -333,6 +418,7 @@ static void disconnect_at_exit(int code, Datum arg)
 {
 	dlist_iter iter;
 
+	unpark_links();
 	dlist_foreach (iter, &links)
 		disconnect_link(dlist_container(Link, node, iter.cur));
 }
@@ -341,6 +427,7 @@ static Link *add_link(NdNodeId peer, uint64 id)
 {
 	Link *link;
 
+	unpark_links();
 	if (link_context == NULL)
 	{
 		wait_event = pg_wait_event("NodedbRemoteRows");
@@ -382,6 +469,7 @@ Link *link_accept(NdNodeId node, uint64 id, bool (*has_ended)(void))
 
 void link_close(Link *link)
 {
+	unpark_links();
 	disconnect_link(link);
 	while (!dlist_is_empty(&link->messages))
 		free_message(dlist_head_element(Message, node, &link->messages));

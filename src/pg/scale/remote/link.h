@@ -10,6 +10,7 @@
 #include "nodedb.h"
 
 #include "lib/stringinfo.h"
+#include "nodes/pg_list.h"
 
 typedef struct Link Link;
 
@@ -49,6 +50,16 @@ extern void link_close(Link *link);
 
 /* Whether the link is known to be lost. This does not wait. */
 extern bool link_is_lost(Link *link);
+
+/*
+ * Allow a timer to end the branches of these links, because the process may be waiting for its client
+ * by then. That happens after a second, unless a function of this header is called before. Each of
+ * them revokes the permission.
+ */
+extern void link_park(const List *spare_links);
+extern bool link_any_is_parked(void);
+/* Whether the timer has ended the link's branch. The link then counts as lost. */
+extern bool link_was_reclaimed(Link *link);
 
 /* ---- the branch's end (branch/worker.c) ---- */
 

@@ -25,7 +25,7 @@
 /* The numbers are on the wire, like those of LinkLoss. */
 typedef enum LinkRecordKind
 {
-	LINK_OPEN = 1,	 /* the payload is a LinkOpen */
+	LINK_OPEN = 1,	 /* the payload is a LinkOpen; the transaction has `value` other branches */
 	LINK_FIRST = 2,	 /* starts a message of `value` bytes, and discards an incomplete one */
 	LINK_MORE = 3,	 /* continues the message */
 	LINK_CREDIT = 4, /* the sender has read `value` more bytes */

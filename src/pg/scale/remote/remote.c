@@ -6,6 +6,7 @@
  * | A branch is lost, or its node has dropped the replica | If the transaction has no changes, no open scan and no tuple IDs from the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
  * | A request waits on a node that is not ready, or a branch's first request on one that lags | The branch is closed and counts as lost, if all its groups can continue on better nodes. |
  * | A node has no free branch | The replicas are tried in turn, with growing waits. 53300 after nodedb.commit_timeout. |
+ * | A branch that holds nothing stays unused for a second | It ends, and its groups get a new one at their next use. |
  * | No replica can be reached | 57P03 after nodedb.commit_timeout |
  * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
  * | The coordinator ends | Its links close, and the branches roll back. |
@@ -59,6 +60,8 @@ typedef struct Branch
 	uint32 number; /* of the last request */
 	bool busy;	   /* that request has had no reply */
 	bool has_replied;
+	bool was_reclaimed;
+	bool must_stay;		  /* later requests may rely on what it has reported, such as a size */
 	bool was_refused;	  /* its node had no free process */
 	int replayed;		  /* how many of the shared requests it has run */
 	List *closed;		  /* cursors to close with the next request */
@@ -162,6 +165,28 @@ static void close_branch(Branch *branch)
 	branch->link = NULL;
 }
 
+static void close_reclaimed_branches(void)
+{
+	ListCell *cell;
+
+	foreach (cell, current.branches)
+	{
+		Branch *branch = lfirst(cell);
+
+		if (branch->link == NULL || !link_was_reclaimed(branch->link))
+			continue;
+		branch->was_reclaimed = true;
+		close_branch(branch);
+	}
+}
+
+static bool only_reads_rows(RemoteService service)
+{
+	return service == REMOTE_SERVICE_NONE || service == REMOTE_SERVICE_STORAGE ||
+		   service == REMOTE_SERVICE_SNAPSHOT || service == REMOTE_SERVICE_FRAGMENT ||
+		   service == REMOTE_SERVICE_MAINTENANCE;
+}
+
 static const char *role_name(Oid role)
 {
 	return superuser_arg(role) ? "" : GetUserNameFromId(role, false);
@@ -196,6 +221,7 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 	branch->closed = NIL;
 	branch->level = header->level;
 	branch->busy = true;
+	branch->must_stay |= !only_reads_rows(header->service);
 	pfree(message->data);
 }
 
@@ -503,6 +529,12 @@ static Place *settle_place(NdGroupId group, PlaceSearch *search)
 	if (current.released)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_STATE),
 						errmsg("cannot use data group %u while the transaction commits", group)));
+	close_reclaimed_branches();
+	if (place->branch != NULL && place->branch->was_reclaimed)
+	{
+		place->branch = NULL;
+		tid_epoch++;
+	}
 	while (place->branch == NULL && (place->branch = choose_branch(group, search)) == NULL)
 		wait_for_replica(group, search);
 	return place;
@@ -646,6 +678,37 @@ NdNodeId remote_live_place(NdGroupId group)
 	if ((place->branch->link == NULL || link_is_lost(place->branch->link)) && can_fail_over(group))
 		leave_place(group, &search);
 	return settle_place(group, &search)->branch->node;
+}
+
+/* A loose pin can only belong to the query that has just finished. */
+static bool is_spare(const Branch *branch)
+{
+	if (branch->link == NULL || branch->busy || branch->must_stay)
+		return false;
+	for (NdGroupId group = 0; group < nodedb_shared->max_groups; group++)
+	{
+		const Place *place = place_of(group);
+
+		if (place->branch == branch &&
+			(place->changed || place->expects_changes || place->pins > place->loose_pins))
+			return false;
+	}
+	return true;
+}
+
+void remote_park_branches(void)
+{
+	List *spare_links = NIL;
+	ListCell *cell;
+
+	if (current.shared != NIL || current.shows_tids || link_any_is_parked())
+		return;
+	foreach (cell, current.branches)
+		if (is_spare(lfirst(cell)))
+			spare_links = lappend(spare_links, ((Branch *) lfirst(cell))->link);
+	if (spare_links != NIL)
+		link_park(spare_links);
+	list_free(spare_links);
 }
 
 bool remote_has_place(NdGroupId group)
@@ -861,7 +924,9 @@ uint64 remote_base(NdGroupId group)
 {
 	Place *place = place_of(group);
 
-	if (place->base_time == 0)
+	close_reclaimed_branches();
+	if (place->base_time == 0 ||
+		(place->branch != NULL && place->branch->was_reclaimed && !current.released))
 		(void) remote_call(group, REMOTE_SERVICE_NONE, NULL, false);
 	else if (place->branch != NULL &&
 			 TimestampDifferenceExceeds(place->base_time, GetCurrentTimestamp(), BASE_AGE_MS))

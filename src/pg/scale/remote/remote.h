@@ -33,6 +33,11 @@ extern NdNodeId remote_place(NdGroupId group);
 extern NdNodeId remote_live_place(NdGroupId group);
 /* A query names ctid or xmin, or a similar column. Invariant 3 applies to all later replies. */
 extern void remote_show_tids(void);
+/*
+ * No query of the transaction will read under its views again. The branches that hold nothing else
+ * for it end unless they are used again soon, and their groups then get new ones.
+ */
+extern void remote_park_branches(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
 /*
