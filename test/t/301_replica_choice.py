@@ -150,4 +150,65 @@ def full_pools_still_serve_a_second_branch(c):
             admin.result()
 
 
+def lose_branch(c, session):
+    (node,) = branch_nodes(c, session)
+    c.execute(node, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+              " WHERE application_name = $1", f"node {HERE}, pid {session.pid}")
+
+
+@test
+def a_transaction_can_change_busy_rows_after_a_failover(c):
+    prepare(c)
+    add = "UPDATE a SET n = n + 1 WHERE id = %d"
+    with Sessions(c) as s:
+        t = s.on(HERE, "BEGIN; INSERT INTO a SELECT generate_series(1001, 2000), 0;" + add % 1)
+        for row in 2, 3:
+            lose_branch(c, t)
+            c.execute(2, add % row)
+            t.run(add % row)
+        c.execute(2, add % 4)
+        t.run(add % 4 + "; DELETE FROM a WHERE id > 1000; COMMIT")
+    equal(c.value(1, "SELECT array_agg(n ORDER BY id) FROM a WHERE n > 0"), "{1,2,2,2}")
+
+
+@test
+def a_lock_that_was_violated_between_two_branches_fails_the_commit(c):
+    """The row has its old values, so only the certifier knows. No cluster lock protects it."""
+    prepare(c)
+    unlocked = "SET nodedb.row_locks = off; "
+    many = "INSERT INTO a SELECT generate_series(1001, 2000), 0"
+    lock = "SELECT FROM a WHERE id = 1 FOR UPDATE"
+    for mine in f"{lock}; {many}", f"{many}; {lock}":
+        for theirs in lock + "; UPDATE a SET n = 0 WHERE id = 3", "UPDATE a SET n = n WHERE id = 1":
+            with Sessions(c) as s:
+                t = s.on(HERE, unlocked + "BEGIN; " + mine)
+                lose_branch(c, t)
+                s.on(2, unlocked + theirs)
+                c.wait_caught_up()
+                t.run("UPDATE a SET n = 2 WHERE id = 2")
+                lose_branch(c, t)
+                fails("40001", t.run, "UPDATE a SET n = 2 WHERE id = 4; COMMIT")
+
+
+@test
+def a_foreign_key_check_survives_an_update_of_its_parent(c):
+    prepare(c)
+    make(c, "SET nodedb.default_data_group = 2;"
+         "CREATE TABLE parent (id int PRIMARY KEY, code int UNIQUE, n int);"
+         "CREATE TABLE child (code int REFERENCES parent (code))",
+         "INSERT INTO parent VALUES (1, 1, 0), (2, 2, 0)")
+    with Sessions(c) as s:
+        t = s.on(HERE, "BEGIN; INSERT INTO child VALUES (1)")
+        c.execute(2, "UPDATE parent SET n = 1")
+        lose_branch(c, t)
+        t.run("INSERT INTO child VALUES (1); COMMIT")
+        t.run("SET nodedb.row_locks = off; BEGIN; INSERT INTO child VALUES (2)")
+        lose_branch(c, t)
+        s.on(2, "SET nodedb.row_locks = off; UPDATE parent SET code = 3 WHERE id = 2")
+        c.wait_caught_up()
+        fails("40001", t.run, "SELECT FROM parent")
+    equal(c.execute(1, "TABLE child"), [("1",), ("1",)])
+    make(c, "DROP TABLE child, parent")
+
+
 main()

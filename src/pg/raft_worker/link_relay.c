@@ -18,6 +18,7 @@
 
 #include "branch_pool.h"
 #include "state/member/health.h"
+#include "node/conflicts.h"
 #include "node/messages.h"
 #include "state/applier/stuck.h"
 #include "util/hash_table.h"
@@ -372,6 +373,12 @@ static void receive_record(Peer *peer, const LinkRecord *record, const uint8 *pa
 		if (link->branch != NULL)
 			branch_pool_cancel(link->branch, record->value);
 	}
+	else if (record->kind == LINK_CHECK)
+		send_record(link,
+					(LinkRecord){.kind = LINK_CHECKED,
+								 .value = node_excludes_conflicts(rw.node, record->value, payload,
+																  record->len)},
+					NULL);
 	else if (record->kind != LINK_PING)
 		deliver_record(link, record, payload);
 }

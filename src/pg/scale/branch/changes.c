@@ -220,6 +220,9 @@ static void serve_lock(Relation rel, CommandId command, StringInfo request, Stri
 	TM_FailureData failure = {.ctid = tid};
 	TM_Result result = TM_Updated;
 
+	/* KEY SHARE has allowed the updates that made the version outdated. */
+	if (is_outdated && mode == LockTupleKeyShare && branch_failover_key_is_intact(rel))
+		is_outdated = false;
 	if (policy != LockWaitBlock)
 		lock_holders_await_branches(rel, &tid, (uint8) mode);
 	if (!is_outdated || (flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION))

@@ -22,6 +22,7 @@
 
 #include "access/genam.h"
 #include "access/stratnum.h"
+#include "access/sysattr.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_am.h"
@@ -45,6 +46,7 @@ typedef struct TidAlias
 	AliasKey key;
 	ItemPointerData other;
 	bool is_outdated;
+	bool has_same_key; /* of an outdated version: in all columns that KEY SHARE protects */
 } TidAlias;
 
 /* The pointers are into TopTransactionContext, and NULL until a failover. */
@@ -96,9 +98,9 @@ static const TidAlias *find_alias(Oid relid, const ItemPointerData *tid, bool is
 }
 
 static void add_alias(Oid relid, const ItemPointerData *old, const ItemPointerData *local,
-					  bool is_outdated)
+					  bool is_outdated, bool has_same_key)
 {
-	TidAlias alias = {{relid, *old, false}, *local, is_outdated};
+	TidAlias alias = {{relid, *old, false}, *local, is_outdated, has_same_key};
 
 	*(TidAlias *) hash_search(current.aliases, &alias.key, HASH_ENTER, NULL) = alias;
 	if (is_outdated)
@@ -130,6 +132,14 @@ ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *
 	if (is_outdated != NULL)
 		*is_outdated = alias->is_outdated;
 	return alias->other;
+}
+
+bool branch_failover_key_is_intact(Relation rel)
+{
+	const TidAlias *alias =
+		is_repeating() ? find_alias(RelationGetRelid(rel), &repeated.tid, false) : NULL;
+
+	return alias != NULL && alias->has_same_key;
 }
 
 void branch_failover_put_tid(StringInfo reply, Oid relid, const ItemPointerData *tid)
@@ -172,7 +182,7 @@ void branch_failover_note_version(const TupleTableSlot *slot, const List *confli
 		if (!is_deferrable(lfirst_oid(cell)))
 			branch_failover_note_conflict();
 	old = protocol_get_tid(&repeated.versions);
-	add_alias(slot->tts_tableOid, &old, &slot->tts_tid, false);
+	add_alias(slot->tts_tableOid, &old, &slot->tts_tid, false, true);
 }
 
 void branch_failover_note_conflict(void)
@@ -200,13 +210,17 @@ static TupleTableSlot *get_row(StringInfo request, Relation rel)
 	return ExecStoreVirtualTuple(row);
 }
 
-static bool have_same_values(TupleTableSlot *stored, const TupleTableSlot *row)
+/* `columns` is a bitmap of the relation cache, or NULL for all columns. */
+static bool have_same_values(TupleTableSlot *stored, const TupleTableSlot *row,
+							 const Bitmapset *columns)
 {
 	slot_getallattrs(stored);
 	for (int i = 0; i < row->tts_tupleDescriptor->natts; i++)
 	{
 		Form_pg_attribute column = TupleDescAttr(row->tts_tupleDescriptor, i);
 
+		if (columns != NULL && !bms_is_member(i + 1 - FirstLowInvalidHeapAttributeNumber, columns))
+			continue;
 		if (column->attisdropped || (stored->tts_isnull[i] && row->tts_isnull[i]))
 			continue;
 		if (stored->tts_isnull[i] || row->tts_isnull[i] ||
@@ -265,7 +279,10 @@ static void adopt_row(Relation rel, const ItemPointerData *old, const TupleTable
 
 		if (index_getnext_slot(scan, ForwardScanDirection, stored) &&
 			(may_be_own || !is_own_version(stored)))
-			add_alias(RelationGetRelid(rel), old, &stored->tts_tid, !have_same_values(stored, row));
+			add_alias(RelationGetRelid(rel), old, &stored->tts_tid,
+					  !have_same_values(stored, row, NULL),
+					  have_same_values(stored, row,
+									   RelationGetIndexAttrBitmap(rel, INDEX_ATTR_BITMAP_KEY)));
 		index_endscan(scan);
 		ExecDropSingleTupleTableSlot(stored);
 	}

@@ -25,6 +25,8 @@ extern void branch_failover_forget(void);
  * `*is_outdated`, or raises 40001 if that pointer is NULL.
  */
 extern ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *is_outdated);
+/* Whether this request repeats one on an outdated version, and no unique column has changed since. */
+extern bool branch_failover_key_is_intact(Relation rel);
 extern void branch_failover_put_tid(StringInfo reply, Oid relid, const ItemPointerData *tid);
 /*
  * Call this for each version that a request creates, before its ID is sent. `conflicts` are the

@@ -47,6 +47,8 @@ struct Link
 	bool (*has_ended)(void); /* set only at a branch's end */
 	bool announced;			 /* the raft worker must be told when the coordinator closes it */
 	bool has_branch;		 /* a message has arrived */
+	bool awaits_check;
+	bool has_passed_check;
 	bool is_spare;
 	bool was_reclaimed;
 	LinkLoss loss; /* 0 while the link works */
@@ -264,6 +266,11 @@ static void read_records(void)
 		{
 			if (record.kind == LINK_CREDIT)
 				link->credit += record.value;
+			else if (record.kind == LINK_CHECKED)
+			{
+				link->awaits_check = false;
+				link->has_passed_check = record.value != 0;
+			}
 			else if (record.kind == LINK_CLOSE)
 				link->loss = record.value == LINK_NO_BRANCH ? LINK_NO_BRANCH : LINK_LOST;
 			else if ((place = place_piece(link, &record)) == NULL)
@@ -402,6 +409,20 @@ void link_send(Link *link, const char *data, Size len)
 void link_send_quietly(Link *link, const char *data, Size len)
 {
 	send_message(link, data, len, true);
+}
+
+bool link_excludes_conflicts(Link *link, NdGroupId group, const void *entry, Size len)
+{
+	unpark_links();
+	link->awaits_check = true;
+	if (send_record(link, LINK_CHECK, group, entry, len, false))
+		wake_relay();
+	while (!link_is_lost(link) && link->awaits_check)
+	{
+		CHECK_FOR_INTERRUPTS();
+		wait_for_relay();
+	}
+	return !link->awaits_check && link->has_passed_check;
 }
 
 void link_cancel(Link *link)

@@ -42,6 +42,12 @@ typedef enum LinkResult
  */
 extern LinkResult link_receive(Link *link, StringInfo into, int timeout_ms);
 
+/*
+ * Call node_excludes_conflicts() on the link's node, with up to LINK_PIECE_BYTES. The link must have
+ * sent a message. Returns false if it is lost. After an error, the caller must close the link.
+ */
+extern bool link_excludes_conflicts(Link *link, NdGroupId group, const void *entry, Size len);
+
 /* Cancel the last message, if the branch is serving it or has yet to. Raises no error. */
 extern void link_cancel(Link *link);
 

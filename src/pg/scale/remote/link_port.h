@@ -31,7 +31,10 @@ typedef enum LinkRecordKind
 	LINK_CREDIT = 4, /* the sender has read `value` more bytes */
 	LINK_CANCEL = 5, /* cancels message number `value`, counted from 1 */
 	LINK_CLOSE = 6,	 /* `value` is a LinkLoss */
-	LINK_PING = 7	 /* between raft workers: reveals a lost record or a forgotten link */
+	LINK_PING = 7,	 /* between raft workers: reveals a lost record or a forgotten link */
+	/* To the branch's raft worker, since 0.7: node_excludes_conflicts() for group `value`. */
+	LINK_CHECK = 8,
+	LINK_CHECKED = 9 /* `value` is the answer */
 } LinkRecordKind;
 
 typedef enum LinkLoss

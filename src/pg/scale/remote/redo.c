@@ -6,7 +6,10 @@
 
 #include "storage_internal.h"
 
+#include "capture/writeset_internal.h"
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
+#include "shmem.h"
 #include "transaction_end.h"
 
 #include "access/table.h"
@@ -16,6 +19,8 @@
 #include "utils/memutils.h"
 
 #define REDO_BYTES_MAX (1 << 20) /* of a transaction */
+
+#define KEYS_PER_CHECK 400 /* at 9 bytes each, they fit into one record of a link */
 
 typedef struct Change
 {
@@ -174,6 +179,48 @@ List *redo_requests(NdGroupId group, int generation)
 	foreach (cell, list_concat(fetch_recent_rows(), cursor_rows_for_change(group)))
 		add_row(&requests, group, lfirst(cell));
 	return requests;
+}
+
+/* ---- conflicts between two branches ---- */
+
+static bool check_keys(NdGroupId group, uint64 base, Link *link, EntryKey *keys, uint32 count)
+{
+	TxnId txn = {nodedb_shared->self, nodedb_shared->incarnation, 1}; /* any valid ID */
+	StringInfoData bytes;
+	NdBuf entry = {0};
+	bool is_encoded =
+		entry_encode_header(&entry, ENTRY_TXN, 0, txn, base, keys, count, NULL, 0) == ND_OK;
+
+	/* An error while it waits would leak the buffer. */
+	initStringInfo(&bytes);
+	if (is_encoded)
+		appendBinaryStringInfo(&bytes, (const char *) entry.data, (int) entry.len);
+	nd_buf_free(&entry);
+	return is_encoded && link_excludes_conflicts(link, group, bytes.data, bytes.len);
+}
+
+/* The keys of other groups' tables in the group's part do not depend on the branch's locks. */
+bool redo_excludes_conflicts(NdGroupId group, uint64 base, Link *link)
+{
+	uint32 taken_count;
+	const WriteKey *taken = writeset_taken(&taken_count);
+	EntryKey keys[KEYS_PER_CHECK];
+	uint32 count = 0;
+
+	if (!cluster_runs_0_7())
+		return false;
+	for (uint32 i = 0; i < taken_count; i++)
+	{
+		if (taken[i].group != group || !writeset_key_counts(&taken[i]))
+			continue;
+		keys[count++] = (EntryKey){.hash = taken[i].hash, .mode = taken[i].mode};
+		if (count < KEYS_PER_CHECK)
+			continue;
+		if (!check_keys(group, base, link, keys, count))
+			return false;
+		count = 0;
+	}
+	return check_keys(group, base, link, keys, count);
 }
 
 /* ---- transaction callbacks ---- */

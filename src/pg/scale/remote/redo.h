@@ -8,14 +8,17 @@
  * 1. A failover repeats all of the transaction's changes in the group, each at its savepoint level,
  *    or it fails with 40001. A change that is not recorded makes a failover impossible.
  * 2. No replica holds the row locks between the two branches. The group's base therefore stays that
- *    of the lost branch (remote.c), so the certifier sees every conflict of that time.
+ *    of the lost branch (remote.c), so the certifier sees every conflict of that time. It advances
+ *    again only if the new replica's certifier knows of no such conflict when the new branch has all
+ *    the locks. A change whose keys are not in the write set yet needs no such check: nothing
+ *    depends on it so far, so it counts as made by the new branch.
  * 3. Each failover of a group begins a new generation of tuple IDs. An older ID, which only the
  *    executor can have (remote.h, invariant 3), names the same row as before or raises 40001.
  */
 #ifndef NODEDB_REMOTE_REDO_H
 #define NODEDB_REMOTE_REDO_H
 
-#include "nodedb.h"
+#include "link.h"
 
 #include "access/htup_details.h"
 #include "lib/stringinfo.h"
@@ -51,5 +54,10 @@ extern bool redo_is_possible(NdGroupId group);
 extern uint32 redo_first_level(NdGroupId group);
 /* The RedoRequests that bring a new branch to the state of the lost one. */
 extern List *redo_requests(NdGroupId group, int generation);
+/*
+ * The check of invariant 2, after the link's branch has served those requests. Returns false in case
+ * of doubt. After an error, the caller must close the link.
+ */
+extern bool redo_excludes_conflicts(NdGroupId group, uint64 base, Link *link);
 
 #endif

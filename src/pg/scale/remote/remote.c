@@ -77,8 +77,9 @@ typedef struct Place
 	int loose_pins; /* of those */
 	int generation; /* how many failovers it has had */
 	bool expects_changes;
-	bool shows_tids;	/* a query may have returned system columns of this replica */
-	bool base_is_final; /* redo.h, invariant 2 */
+	bool shows_tids;		/* a query may have returned system columns of this replica */
+	bool base_is_final;		/* redo.h, invariant 2 */
+	bool has_moved_changes; /* `honoured` stays that of the node on which they were made */
 	uint64 base;
 	uint32 honoured;	   /* from the same reply as the base */
 	uint64 default_index;  /* likewise */
@@ -550,9 +551,14 @@ pg_noreturn static void raise_lost_place(NdGroupId group)
 					errhint("Retry the transaction.")));
 }
 
-/* A branch that has repeated only some of the requests is closed, also by an error. */
-static void repeat_requests(Branch *branch, NdGroupId group, const List *requests)
+/*
+ * Returns whether the base may advance (redo.h, invariant 2). A branch that has repeated only some of
+ * the requests is closed, also by an error.
+ */
+static bool repeat_requests(Branch *branch, NdGroupId group, const List *requests)
 {
+	volatile bool may_advance = redo_first_level(group) == 0;
+
 	PG_TRY();
 	{
 		for (int i = 0; branch->link != NULL && i < list_length(requests); i++)
@@ -567,6 +573,8 @@ static void repeat_requests(Branch *branch, NdGroupId group, const List *request
 														  .role = role_name(request->role),
 														  .bytes = request->bytes});
 		}
+		if (!may_advance && branch->link != NULL)
+			may_advance = redo_excludes_conflicts(group, place_of(group)->base, branch->link);
 	}
 	PG_CATCH();
 	{
@@ -574,6 +582,7 @@ static void repeat_requests(Branch *branch, NdGroupId group, const List *request
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
+	return may_advance;
 }
 
 static bool holds_nothing(const Place *place)
@@ -626,6 +635,7 @@ static void fail_over(NdGroupId group, PlaceSearch *search)
 	uint32 first_level = redo_first_level(group);
 	List *requests = redo_requests(group, place->generation + 1);
 	Branch *branch;
+	bool may_advance;
 
 	/* If its node is chosen again, the changes must not be there twice. */
 	if (first_level > 0)
@@ -637,14 +647,15 @@ static void fail_over(NdGroupId group, PlaceSearch *search)
 		/* A rollback to a later savepoint would undo the changes there. */
 		if (first_level > 0 && branch->level > first_level)
 			raise_lost_place(group);
-		repeat_requests(branch, group, requests);
-		if (branch->link != NULL)
+		may_advance = repeat_requests(branch, group, requests);
+		if (branch->link != NULL && !link_is_lost(branch->link))
 			break;
 		note_refusal(search, branch);
 	}
 	place->branch = branch;
 	place->generation++;
-	place->base_is_final |= first_level > 0;
+	place->base_is_final |= !may_advance;
+	place->has_moved_changes |= first_level > 0;
 }
 
 static void leave_place(NdGroupId group, PlaceSearch *search)
@@ -792,9 +803,10 @@ static StringInfo receive_from_place(Place *place, RemoteHeader *header,
 	if (!place->base_is_final)
 	{
 		place->base = base;
-		place->honoured = place->branch->honoured;
 		place->default_index = place->branch->default_index;
 	}
+	if (!place->has_moved_changes)
+		place->honoured = place->branch->honoured;
 	if (current.shows_tids)
 	{
 		place->shows_tids = true;
