@@ -211,4 +211,42 @@ def a_foreign_key_check_survives_an_update_of_its_parent(c):
     make(c, "DROP TABLE child, parent")
 
 
+@long_test
+def overlapping_transactions_do_not_starve_healing(c):
+    prepare(c)
+
+    def configure(value):
+        for node in c.running():
+            c.execute(node, f"ALTER SYSTEM SET nodedb.replace_after = {value}")
+            c.execute(node, "SELECT pg_reload_conf()")
+
+    def is_busy():
+        return c.execute(HERE, "SELECT FROM nodedb.replicas WHERE group_id = 2"
+                         " AND progress LIKE '%waiting for transactions%'")
+
+    with Sessions(c) as s:
+        first = s.on(HERE, "BEGIN; SELECT FROM a")
+        configure("'2s'")
+        c.kill(3)
+        try:
+            poll("the mover to wait", is_busy, 60)
+            second = s.on(HERE, "BEGIN; SELECT FROM a")
+            first.run("SELECT FROM a; COMMIT")
+            short = s.on(HERE)
+
+            def is_healed():
+                short.run("BEGIN; UPDATE a SET n = n + 1 WHERE id = 1; COMMIT")
+                return replicas.states(c).get((2, HERE)) == "ready"
+
+            poll("the new replica", is_healed, 60)
+            fails("40001", second.run, "SELECT FROM a")
+        finally:
+            configure("DEFAULT")
+            c.start(3)
+            c.wait_ready()
+    replicas.wait_settled(c)
+    for group in 2, 3:
+        replicas.place(c, group, REPLICAS)
+
+
 main()

@@ -19,6 +19,7 @@
  */
 #include "bulk.h"
 #include "bulk_yield.h"
+#include "eviction.h"
 #include "kick.h"
 #include "lending.h"
 #include "lock_space.h"
@@ -449,6 +450,8 @@ nodedb_guard_main(Oid database, MemoryContext context)
 		bulk_yield_watch();
 		lock_space_watch();
 		if (give_way_watch())
+			attentive = ATTENTIVE_POLLS;
+		if (eviction_watch())
 			attentive = ATTENTIVE_POLLS;
 		idle_ms = vacuum_pacer_watch(wait_graph_serve(IDLE_MS));
 		sleep = attentive == 0;

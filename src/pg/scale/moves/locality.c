@@ -11,14 +11,17 @@
  *    switch, because it holds the same tables before and after it, or the tables are emptied later.
  * 4. The mover does not wait for transactions that can only be waiting for it. If no other replica
  *    can serve the group, it aborts them.
+ * 5. Overlapping transactions cannot keep a group under-replicated for ever (moves__is_starved()).
  */
 #include "moves_internal.h"
 
-#include "apply/kick.h"
+#include "apply/eviction.h"
 #include "state/member/databases.h"
 #include "state/replica/held_rows.h"
 #include "node/recovery/recovery.h"
+#include "state/replica/replica_status.h"
 #include "state/replica/whole_node.h"
+#include "shmem.h"
 #include "stop_event.h"
 #include "transaction_end.h"
 
@@ -32,7 +35,6 @@
 
 #define REMEMBERED_TABLES 32
 #define WAITS_PER_ATTEMPT 3
-#define TERMINATE_MS 2000
 #define UNSERVED_MS 200 /* a backend that waits for a replica says so much more often */
 
 /*
@@ -99,53 +101,64 @@ static List *list_all_tables(MoveTask *task, uint32 *marked_count)
 	return tags;
 }
 
-/*
- * Whether this transaction has outlived an attempt to abort it. That happens if a session catches
- * the error, or is idle and has only parsed a statement.
- */
-static bool must_terminate(const PGPROC *proc, LocalTransactionId lxid)
-{
-	static struct
-	{
-		int pid;
-		LocalTransactionId lxid;
-		TimestampTz since;
-	} *kicked = NULL;
-	int at = pg_procno(proc);
+/* ---- starvation ---- */
 
-	if (kicked == NULL) /* It must outlast the attempt's transaction. */
-		kicked =
-			MemoryContextAllocZero(TopMemoryContext, ProcGlobal->allProcCount * sizeof(*kicked));
-	if (kicked[at].pid != proc->pid || kicked[at].lxid != lxid)
-	{
-		kicked[at].pid = proc->pid;
-		kicked[at].lxid = lxid;
-		kicked[at].since = GetCurrentTimestamp();
-	}
-	return !pg_is_worker(proc) &&
-		   TimestampDifferenceExceeds(kicked[at].since, GetCurrentTimestamp(), TERMINATE_MS);
+static bool lacks_replicas(NdGroupId group)
+{
+	bool lacks;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	lacks = replica_status_is_under_replicated(group);
+	LWLockRelease(nodedb_shared->status_lock);
+	return lacks;
 }
 
-static void abort_holders(const LOCKTAG *tag, const char *reason)
+static void note_first_holders(MoveStarvation *starvation, NdGroupId group)
 {
-	for (VirtualTransactionId *holder = GetLockConflicts(tag, AccessExclusiveLock, NULL);
-		 VirtualTransactionIdIsValid(*holder); holder++)
-	{
-		PGPROC *proc = pg_holder_of(holder);
-		bool terminate;
+	uint32 marked_count;
+	ListCell *cell;
 
-		if (proc == NULL || proc == nodedb_replaying_applier() ||
-			pg_lxid(proc) != holder->localTransactionId)
-			continue;
-		terminate = must_terminate(proc, holder->localTransactionId);
-		if (kick_out(proc, reason, terminate) && terminate)
-			ereport(
-				LOG,
-				(errmsg("nodedb: terminating process %d, which did not release its lock on a table",
-						proc->pid),
-				 errdetail_internal("%s", reason)));
+	foreach (cell, list_all_tables(&(MoveTask){.group = group, .lock_wait_ms = LockTimeout},
+								   &marked_count))
+	{
+		const VirtualTransactionId *holder =
+			GetLockConflicts(lfirst(cell), AccessExclusiveLock, NULL);
+		/* The list outlasts the attempt's transaction. */
+		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+		for (; VirtualTransactionIdIsValid(*holder); holder++)
+			starvation->holders = lappend(starvation->holders,
+										  memcpy(palloc(sizeof(*holder)), holder, sizeof(*holder)));
+		MemoryContextSwitchTo(caller);
 	}
+	starvation->since = GetCurrentTimestamp();
 }
+
+void moves__forget_starvation(MoveStarvation *starvation)
+{
+	list_free_deep(starvation->holders);
+	*starvation = (MoveStarvation){0};
+}
+
+bool moves__is_starved(MoveStarvation *starvation, NdGroupId group)
+{
+	ListCell *cell;
+
+	if (!lacks_replicas(group))
+	{
+		moves__forget_starvation(starvation);
+		return false;
+	}
+	if (starvation->since == 0)
+		note_first_holders(starvation, group);
+	foreach (cell, starvation->holders)
+		if (!VirtualXactLock(*(VirtualTransactionId *) lfirst(cell), false))
+			return false;
+	return TimestampDifferenceExceeds(starvation->since, GetCurrentTimestamp(),
+									  nodedb_commit_timeout);
+}
+
+/* ---- the switch ---- */
 
 static bool is_switcher = false; /* this transaction has set move_shared->switcher */
 
@@ -158,8 +171,9 @@ void locality_at_xact(XactEvent event)
 }
 
 /* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
-static void lock_tables(const List *tags, int wait_ms, const char *abort_reason)
+static void lock_tables(const MoveTask *task, const List *tags, const char *abort_reason)
 {
+	int wait_ms = task->lock_wait_ms;
 	TimestampTz end =
 		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), (int64) WAITS_PER_ATTEMPT * wait_ms);
 	ListCell *cell;
@@ -171,8 +185,10 @@ static void lock_tables(const List *tags, int wait_ms, const char *abort_reason)
 		long left_ms = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
 
 		if (abort_reason != NULL)
-			abort_holders(lfirst(cell), abort_reason);
-		if (moves__try_lock(lfirst(cell), AccessExclusiveLock, (int) Max(1, Min(wait_ms, left_ms))))
+			eviction_abort_holders(lfirst(cell), abort_reason);
+		if (task->is_starved ? moves__force_lock(lfirst(cell))
+							 : moves__try_lock(lfirst(cell), AccessExclusiveLock,
+											   (int) Max(1, Min(wait_ms, left_ms))))
 			continue;
 		remember_busy_table(lfirst(cell));
 		moves__raise_busy();
@@ -217,7 +233,7 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 		foreach (cell, databases)
 			moves__run_task(lfirst_oid(cell), task);
 	}
-	lock_tables(list_all_tables(task, &marked_count), task->lock_wait_ms,
+	lock_tables(task, list_all_tables(task, &marked_count),
 				urgent && !lets_readers_finish()
 					? "This node's replica of the table is out of date."
 					: NULL);
@@ -261,7 +277,7 @@ bool moves__make_local(MoveTask *task)
 	tags = list_all_tables(task, &marked_count);
 	if (marked_count < (uint32) list_length(tags))
 		return false;
-	lock_tables(tags, task->lock_wait_ms,
+	lock_tables(task, tags,
 				is_served_elsewhere(task->group)
 					? NULL
 					: "The table's data group is returning to service on this node.");

@@ -42,6 +42,7 @@ typedef struct GroupWork
 	int failures; /* since the last step that succeeded */
 	int last_sqlerrcode;
 	TimestampTz retry_at;
+	MoveStarvation starvation;
 	int databases_done; /* in this phase, by position in databases_list() */
 	int database_count; /* the length of that list */
 	bool counted;		/* the progress has the totals */
@@ -180,6 +181,10 @@ static void run_step(GroupWork *work)
 
 	replicas_get(group, &replicas);
 	wanted = replicas.rows_wanted && !replicas.rows_stale;
+	task.is_starved =
+		phase != MOVE_READY && replicas.rows_wanted &&
+		(work->last_sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE || work->starvation.since != 0) &&
+		moves__is_starved(&work->starvation, group);
 	if (phase == MOVE_READY && move_is_needed(group))
 		leave_ready(work, &replicas);
 	else if (phase == MOVE_READY)
@@ -308,6 +313,7 @@ static void take_step(NdGroupId group, MemoryContext context)
 	if (move_phase(group) != old || task.made_progress)
 	{
 		work->failures = work->last_sqlerrcode = 0;
+		moves__forget_starvation(&work->starvation);
 		if (!work->disk_is_full)
 			show_error(group, "");
 	}

@@ -22,6 +22,7 @@ typedef struct MoveTask
 	NdGroupId group;
 	uint64 attempt;
 	int lock_wait_ms;
+	bool is_starved;	 /* tables are locked with moves__force_lock() */
 	int last_sqlerrcode; /* of the group's previous step; 0 if that succeeded */
 	bool done;			 /* result: nothing is left to do in this database */
 	bool made_progress;	 /* result: a table has been loaded */
@@ -56,6 +57,8 @@ extern void moves__unmark_tables(MoveTask *task);
 
 /* Returns false after `wait_ms`. Nothing else is rolled back then. */
 extern bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms);
+/* The same for a table in ACCESS EXCLUSIVE mode. It aborts the holders that do not finish soon. */
+extern bool moves__force_lock(const LOCKTAG *tag);
 /* Raises the error that the step must be repeated because of a lock. */
 pg_noreturn extern void moves__raise_busy(void);
 /* Record that the group's tables show its log up to its watermark, even if no ticket did that. */
@@ -64,6 +67,20 @@ extern void moves__record_watermark(NdGroupId group, uint64 watermark);
 extern void moves__record_voided_entries(NdGroupId group, uint64 watermark);
 
 /* ---- locality.c ---- */
+
+typedef struct MoveStarvation
+{
+	TimestampTz since; /* 0: no step has been refused a lock */
+	List *holders;	   /* the VirtualTransactionIds that were using the group's tables then */
+} MoveStarvation;
+
+/*
+ * Call this before repeating a step that was refused a lock. Returns true if the group lacks replicas,
+ * and waiting has proved useless: the first holders have ended, and others have taken their place. So
+ * a single long transaction, such as a dump, only delays the step.
+ */
+extern bool moves__is_starved(MoveStarvation *starvation, NdGroupId group);
+extern void moves__forget_starvation(MoveStarvation *starvation);
 
 /*
  * Make a group remote or local when the current transaction commits. If `urgent`, transactions that

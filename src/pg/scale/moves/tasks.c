@@ -5,6 +5,7 @@
  */
 #include "moves_internal.h"
 
+#include "apply/eviction.h"
 #include "apply/replay.h"
 #include "ddl/truncate.h"
 #include "state/member/damage.h"
@@ -37,6 +38,8 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+
+#define EVICTION_GRACE_MS 500
 
 typedef struct LockRequest
 {
@@ -79,6 +82,23 @@ bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms)
 	return LockAcquire(tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL ||
 		   subtransaction_try(acquire_lock, subtransaction_is_lock_failure,
 							  &(LockRequest){tag, mode});
+}
+
+bool moves__force_lock(const LOCKTAG *tag)
+{
+	volatile bool is_locked;
+
+	eviction_begin(EVICTION_GRACE_MS);
+	PG_TRY();
+	{
+		is_locked = moves__try_lock(tag, AccessExclusiveLock, 2 * EVICTION_GRACE_MS);
+	}
+	PG_FINALLY();
+	{
+		eviction_end();
+	}
+	PG_END_TRY();
+	return is_locked;
 }
 
 void moves__raise_busy(void)
@@ -255,6 +275,14 @@ bool moves__empty_table(const MoveTask *task, Oid relid)
 		table_close(rel, AccessShareLock);
 	if (is_empty)
 		return false;
+	if (task->is_starved)
+	{
+		LOCKTAG tag;
+
+		SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
+		if (!moves__force_lock(&tag))
+			moves__raise_busy();
+	}
 	rel = try_table_open(relid, AccessExclusiveLock);
 	if (rel == NULL)
 		return true;
