@@ -360,11 +360,12 @@ def batches_of_pages_stay_on_one_node(c):
               " (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 291) i)")
     for node, other in REPLICAS[:2], REPLICAS[1:]:
         c.execute(other, "SELECT nodedb.reset_ctids('item')")
-        c.execute(node, "SELECT pg_relation_size('item')")
-        equal(len(c.execute(node, batch % (0, 1)) + c.execute(node, batch % (1, 999))), ROWS)
-        for statement in batch % (0, 1), batch % (1, 999), listed:
-            fails("55000", c.execute, other, statement)
-        c.execute(node, listed)
+        with c.connect(node) as session:
+            session.execute("SELECT pg_relation_size('item')")
+            equal(len(session.execute(batch % (0, 1)) + session.execute(batch % (1, 999))), ROWS)
+            for statement in batch % (0, 1), batch % (1, 999), listed:
+                fails("55000", c.execute, other, statement)
+            session.execute(listed)
     fails("42501", c.execute, 1, "SET LOCAL ROLE pg_monitor; SELECT nodedb.reset_ctids('item')")
 
 
@@ -404,6 +405,7 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
         # The session's own size lasts for one loop, whatever other sessions measure.
         for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
             pages = session.value(own)
+            session.execute(BATCH % (0, 1))
             c.execute(1, SIZE)
             equal(count_by_pages(session, pages), 40)
             fails("55000", session.execute, BATCH % (0, 1))
@@ -414,6 +416,23 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             equal(count_by_pages(session, pages), 40)
         else:
             fails("55000", session.execute, BATCH % (0, 1))
+
+
+@test
+def only_the_sessions_own_later_size_replaces_a_smaller_one(c):
+    prepare(c)
+    create_uneven_table(c)
+    with c.connect(2) as session, c.connect(2) as other, c.connect(1) as far:
+        session.execute(SIZE)
+        far.execute(SIZE)
+        fails("55000", session.execute, BATCH % (0, 1))
+        for unrelated in SIZE, "ANALYZE paged", RELPAGES:
+            other.execute(unrelated)
+            fails("55000", session.execute, BATCH % (0, 1))
+        equal(count_by_pages(session, session.value(SIZE)), 40)
+        far.execute(f"SET SESSION AUTHORIZATION pg_read_all_data; {SIZE}")
+        session.execute("SET ROLE pg_read_all_data")
+        fails("55000", session.execute, BATCH % (0, 1))
 
 
 @test

@@ -25,12 +25,13 @@
 #define LOOP_PAUSE_MS 60000
 #define REPLY_BYTES (COUNT_KINDS * 3 * sizeof(uint64))
 
-/* A loop whose bound this session has measured (invariant 3). */
+/* This session's latest measurement of a table, and the loop that follows it (invariant 3). */
 typedef struct OwnLoop
 {
 	Oid relid;
+	uint64 measured_us;
 	BlockNumber bound; /* of the latest batch */
-	uint64 active_ms;
+	uint64 active_ms;  /* when that batch was accepted, or 0 */
 } OwnLoop;
 
 /* What this node knows about the table and the role of a batch. A time of 0 means never. */
@@ -41,7 +42,7 @@ typedef struct Batch
 	uint32 role;
 	BlockNumber pages;
 	BlockNumber relpages;
-	uint64 measured_us;
+	uint64 measured_us; /* by this session, or by nodedb.reset_ctids() */
 	uint64 relpages_set_us;
 	uint64 relpages_read_us;
 	bool has_own_count; /* invariant 4 */
@@ -58,6 +59,7 @@ typedef struct Count
 } Count;
 
 static HTAB *own_loops = NULL; /* lasts as long as the session */
+static uint64 own_relpages_read_us = 0;
 
 /* ---- what the client reads ---- */
 
@@ -66,29 +68,44 @@ static bool serves_client(void)
 	return MyBackendType == B_BACKEND || IsParallelWorker();
 }
 
+/* The keys of the roles that the session acts for. Returns their number. */
+static int find_role_keys(uint32 keys[2])
+{
+	keys[0] = size_notes_role_key(GetSessionUserId());
+	keys[1] = size_notes_role_key(GetOuterUserId());
+	return keys[0] == keys[1] ? 1 : 2;
+}
+
 void tid_pages_measured(Oid relid, uint64 pages, bool is_exact)
 {
-	SizeNoteKey key = {.kind = SIZE_NOTE_MEASURED};
-	SizeNote earlier;
+	uint32 roles[2];
 
 	if (!serves_client() || !tid_marks_apply_to(relid))
 		return;
-	key.table = size_notes_table_key(relid);
-	key.role = size_notes_role_key();
-	/* A client that reads both kinds of size takes its bound from the exact one. */
-	earlier = size_notes_get(key);
-	size_notes_put(key, is_exact || earlier.time_us == 0 ? pages : Min(pages, earlier.value));
+	for (int i = find_role_keys(roles); i-- > 0;)
+	{
+		SizeNoteKey key = {size_notes_table_key(relid), roles[i], SIZE_NOTE_MEASURED};
+		SizeNote earlier = size_notes_get(key);
+
+		/* A client that reads both kinds of size takes its bound from the exact one. */
+		size_notes_put(key, is_exact || earlier.time_us == 0 ? pages : Min(pages, earlier.value));
+	}
 	if (own_loops == NULL)
 		own_loops = hash_table_create("nodedb page loops", 16, sizeof(Oid), sizeof(OwnLoop),
 									  TopMemoryContext);
 	*(OwnLoop *) hash_search(own_loops, &relid, HASH_ENTER, NULL) =
-		(OwnLoop){.relid = relid, .active_ms = monotonic_ms()};
+		(OwnLoop){.relid = relid, .measured_us = monotonic_us()};
 }
 
 void tid_pages_estimated(void)
 {
-	if (MyBackendType == B_BACKEND)
-		size_notes_put((SizeNoteKey){0, size_notes_role_key(), SIZE_NOTE_RELPAGES_READ}, 0);
+	uint32 roles[2];
+
+	if (MyBackendType != B_BACKEND)
+		return;
+	for (int i = find_role_keys(roles); i-- > 0;)
+		size_notes_put((SizeNoteKey){0, roles[i], SIZE_NOTE_RELPAGES_READ}, 0);
+	own_relpages_read_us = monotonic_us();
 }
 
 void tid_pages_reset(const List *relids)
@@ -102,20 +119,15 @@ void tid_pages_reset(const List *relids)
 
 /* ---- batches ---- */
 
-static bool continues_own_loop(Oid relid, BlockNumber bound)
+static OwnLoop *find_own_loop(Oid relid)
 {
-	OwnLoop *loop = own_loops != NULL ? hash_search(own_loops, &relid, HASH_FIND, NULL) : NULL;
+	return own_loops != NULL ? hash_search(own_loops, &relid, HASH_FIND, NULL) : NULL;
+}
 
-	if (loop == NULL)
-		return false;
-	if (bound < loop->bound || monotonic_ms() > loop->active_ms + LOOP_PAUSE_MS)
-	{
-		(void) hash_search(own_loops, &relid, HASH_REMOVE, NULL);
-		return false;
-	}
-	loop->bound = bound;
-	loop->active_ms = monotonic_ms();
-	return true;
+static bool continues_loop(const OwnLoop *loop, BlockNumber bound)
+{
+	return loop != NULL && loop->active_ms != 0 && bound >= loop->bound &&
+		   monotonic_ms() <= loop->active_ms + LOOP_PAUSE_MS;
 }
 
 static bool is_after(uint64 own_us, int64 other_us)
@@ -143,24 +155,25 @@ static bool has_own_count(const Batch *batch)
 	Count read = {nodedb_shared->self, COUNT_RELPAGES,
 				  size_notes_count(batch->table, batch->role, COUNT_RELPAGES)};
 	SizeNote refused = size_notes_get((SizeNoteKey){batch->table, batch->role, SIZE_NOTE_REFUSED});
-	uint64 own_us = batch->measured_us;
+	uint64 own_us =
+		Max(batch->measured_us, size_notes_count(batch->table, batch->role, COUNT_SIZE).time_us);
 
 	if (read.note.value != SIZE_UNKNOWN && covers_copy(batch, &read, read.note.value))
 		own_us = Max(own_us, read.note.time_us);
 	return own_us > refused.time_us && own_us + SIZE_NOTES_RECENT_US > monotonic_us();
 }
 
-static Batch describe_batch(Oid relid)
+static Batch describe_batch(Oid relid, uint32 role)
 {
-	Batch batch = {relid, size_notes_table_key(relid), size_notes_role_key()};
+	Batch batch = {relid, size_notes_table_key(relid), role};
+	const OwnLoop *loop = find_own_loop(relid);
 	Relation table = relation_open(relid, NoLock);
-	SizeNote size = size_notes_count(batch.table, batch.role, COUNT_SIZE);
 	SizeNote reset = size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RESET});
 
 	batch.pages = RelationGetNumberOfBlocks(table);
 	batch.relpages = (BlockNumber) table->rd_rel->relpages;
 	relation_close(table, NoLock);
-	batch.measured_us = Max(size.time_us, reset.time_us);
+	batch.measured_us = Max(loop != NULL ? loop->measured_us : 0, reset.time_us);
 	batch.relpages_set_us =
 		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
 	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
@@ -184,12 +197,12 @@ static void refuse_batch(const Batch *batch, const char *cause)
 }
 
 /*
- * Whether the role has got a count on this node since. A query on relpages may be about another
+ * Whether the session has got a count on this node since. A query on relpages may be about another
  * table, so it replaces only a size that is older than the ANALYZE or VACUUM before it.
  */
 static bool is_replaced(const Batch *batch, const Count *count)
 {
-	uint64 relpages_us = batch->relpages_read_us;
+	uint64 relpages_us = own_relpages_read_us;
 
 	if (count->kind != COUNT_RELPAGES)
 		relpages_us = relpages_us >= batch->relpages_set_us ? batch->relpages_set_us : 0;
@@ -308,6 +321,17 @@ void tid_pages_check(const List *relids, const List *tids)
 	foreach (cell, tids)
 		bound = Max(bound, ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)));
 	foreach (cell, relids)
-		if (!continues_own_loop(lfirst_oid(cell), bound))
-			check_batch(describe_batch(lfirst_oid(cell)));
+	{
+		OwnLoop *loop = find_own_loop(lfirst_oid(cell));
+		uint32 roles[2];
+
+		if (!continues_loop(loop, bound))
+			for (int i = find_role_keys(roles); i-- > 0;)
+				check_batch(describe_batch(lfirst_oid(cell), roles[i]));
+		if (loop != NULL)
+		{
+			loop->bound = bound;
+			loop->active_ms = monotonic_ms();
+		}
+	}
 }

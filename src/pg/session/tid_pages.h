@@ -7,11 +7,12 @@
  *
  * Invariants:
  * 1. A batch is refused if another node has given the role a count that is below this copy's, unless
- *    the role has measured the table on this node since then.
+ *    the batch's own session has measured the table since then. Another session's measurement may
+ *    have a different purpose. A session acts for its session user and for the role that it has set.
  * 2. A count that once covered this copy stays sufficient, because later pages have only row versions
  *    that a loop on one server would miss too.
- * 3. A session that has measured the table itself asks no node until its loop ends, which is when its
- *    bound decreases or it pauses. A pool may then have given the session to another client.
+ * 3. A session that has measured the table itself asks the nodes only at its loop's first batch. A
+ *    loop ends when its bound decreases or it pauses. A pool may then have passed the session on.
  * 4. A node that does not answer, or that may have given a count that it cannot name, counts as having
  *    given too small a count. The exception is a role that has got its count on this node within a
  *    day, so that another node's failure does not end a loop that has measured here.

@@ -79,9 +79,9 @@ uint64 size_notes_table_key(Oid relid)
 	return name != NULL ? hash_name(name, databases_current_id()) : 0;
 }
 
-uint32 size_notes_role_key(void)
+uint32 size_notes_role_key(Oid role)
 {
-	const char *name = GetUserNameFromId(GetSessionUserId(), true);
+	const char *name = GetUserNameFromId(role, true);
 
 	return name != NULL ? (uint32) hash_name(name, 0) : 0;
 }

@@ -62,8 +62,7 @@ extern void size_notes_shmem_init(void *at, bool found);
 
 /* Returns 0 if the table does not exist. */
 extern uint64 size_notes_table_key(Oid relid);
-/* The key of the session user, which SET ROLE and SECURITY DEFINER do not change. */
-extern uint32 size_notes_role_key(void);
+extern uint32 size_notes_role_key(Oid role);
 
 extern void size_notes_put(SizeNoteKey key, uint64 value);
 extern SizeNote size_notes_get(SizeNoteKey key);
