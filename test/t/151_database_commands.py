@@ -252,8 +252,8 @@ def later_schema_change_waits_for_the_origin(c):
         run(c, 2, "SET nodedb.schema_wait = 0", "SET nodedb.commit_timeout = '1min'",
             "COMMENT ON DATABASE shop IS 'later'", database="nodedb")
         poll("the applier of node 1 to reach the comment", lambda: c.execute(
-            1, "SELECT 1 FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'object' "
-            "AND backend_type = 'nodedb applier'", consistency="local"))
+            1, "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'nodedb applier' "
+            "AND state = 'active' AND wait_event = 'Extension'", consistency="local"))
         c.execute(1, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
         c.execute(1, "SELECT pg_reload_conf()", consistency="local")
         release(c, 1, "database-begin")
