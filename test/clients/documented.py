@@ -232,10 +232,10 @@ def silence(c, i):
 
 
 @contextlib.contextmanager
-def partition(c, i):
-    """Packets between the node and the others vanish, but clients still reach it."""
+def partition(c, i, others=None):
+    """Packets between the node and `others` (by default all) vanish, but clients still reach it."""
     def neighbors(action, *entry):
-        for a, b in itertools.permutations(c, 2):
+        for a, b in itertools.permutations([i, *others] if others else c, 2):
             if i in (a, b):
                 run("ip", "-n", c.network.namespace(a), "neigh", action, c.network.address(b),
                     "dev", c.network.link(a) + "i", *entry)
