@@ -407,7 +407,8 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             pages = session.value(own)
             session.execute(BATCH % (0, 1))
             c.execute(1, SIZE)
-            equal(count_by_pages(session, pages), 40)
+            equal(sum(len(session.execute(BATCH % (page, page + 1)))
+                      for page in range(1, int(pages))), 40)
             fails("55000", session.execute, BATCH % (0, 1))
         c.execute(2, RESET)
         c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
@@ -489,21 +490,21 @@ def a_size_from_a_failed_node_is_refused(c):
 def only_a_loop_that_measured_here_outlasts_another_node(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(2, SIZE)
     c.execute(1, SIZE)
-    check_refused(c, "size on node 1")
-    c.pause(1)
-    try:
-        check_refused(c, "Node 1 does not answer")
-        c.execute(2, SIZE)
-        check_accepted(c)
-    finally:
-        c.resume(1)
-    c.kill(1)
-    check_accepted(c)
-    c.start(1)
-    c.wait_caught_up()
-    check_accepted(c)
+    with c.connect(2) as session:
+        c.pause(1)
+        try:
+            pages = session.value(SIZE)
+            check_refused(c, "Node 1 does not answer")
+            equal(count_by_pages(session, pages), 40)
+        finally:
+            c.resume(1)
+        c.kill(1)
+        equal(count_by_pages(session, pages), 40)
+        c.start(1)
+        c.wait_caught_up()
+        equal(count_by_pages(session, session.value(SIZE)), 40)
+        check_refused(c, "Node 1 no longer knows")
 
 
 @long_test
@@ -520,7 +521,7 @@ def a_displaced_size_is_refused(c):
             session.execute(f"SET SESSION AUTHORIZATION flood{i}; SELECT pg_relation_size(oid)"
                             " FROM pg_class WHERE relnamespace = 'flood'::regnamespace")
     check_refused(c, "Node 1 no longer knows")
-    c.execute(2, SIZE)
+    c.execute(2, RESET)
     check_accepted(c)
 
 

@@ -23,6 +23,7 @@
 #define ANSWER_MS 5000
 #define OPTIONAL_ANSWER_MS 250 /* if the batch can run without the answer */
 #define LOOP_PAUSE_MS 60000
+#define OLD_COUNT_US ((int64) USECS_PER_HOUR)
 #define REPLY_BYTES (COUNT_KINDS * 3 * sizeof(uint64))
 
 /* This session's latest measurement of a table, and the loop that follows it (invariant 3). */
@@ -124,10 +125,14 @@ static OwnLoop *find_own_loop(Oid relid)
 	return own_loops != NULL ? hash_search(own_loops, &relid, HASH_FIND, NULL) : NULL;
 }
 
+static bool is_recent(uint64 time_ms)
+{
+	return time_ms != 0 && monotonic_ms() <= time_ms + LOOP_PAUSE_MS;
+}
+
 static bool continues_loop(const OwnLoop *loop, BlockNumber bound)
 {
-	return loop != NULL && loop->active_ms != 0 && bound >= loop->bound &&
-		   monotonic_ms() <= loop->active_ms + LOOP_PAUSE_MS;
+	return loop != NULL && is_recent(loop->active_ms) && bound > loop->bound;
 }
 
 static bool is_after(uint64 own_us, int64 other_us)
@@ -149,20 +154,6 @@ static bool covers_copy(const Batch *batch, const Count *count, uint64 pages)
 	return true;
 }
 
-/* After a refusal, the role is known to have a newer count than its own from this node. */
-static bool has_own_count(const Batch *batch)
-{
-	Count read = {nodedb_shared->self, COUNT_RELPAGES,
-				  size_notes_count(batch->table, batch->role, COUNT_RELPAGES)};
-	SizeNote refused = size_notes_get((SizeNoteKey){batch->table, batch->role, SIZE_NOTE_REFUSED});
-	uint64 own_us =
-		Max(batch->measured_us, size_notes_count(batch->table, batch->role, COUNT_SIZE).time_us);
-
-	if (read.note.value != SIZE_UNKNOWN && covers_copy(batch, &read, read.note.value))
-		own_us = Max(own_us, read.note.time_us);
-	return own_us > refused.time_us && own_us + SIZE_NOTES_RECENT_US > monotonic_us();
-}
-
 static Batch describe_batch(Oid relid, uint32 role)
 {
 	Batch batch = {relid, size_notes_table_key(relid), role};
@@ -177,7 +168,9 @@ static Batch describe_batch(Oid relid, uint32 role)
 	batch.relpages_set_us =
 		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
 	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
-	batch.has_own_count = has_own_count(&batch);
+	batch.has_own_count =
+		(loop != NULL && is_recent(Max(loop->measured_us / 1000, loop->active_ms))) ||
+		(reset.time_us != 0 && reset.time_us + SIZE_NOTES_RECENT_US > monotonic_us());
 	return batch;
 }
 
@@ -213,8 +206,11 @@ static bool is_replaced(const Batch *batch, const Count *count)
 static void check_unknown_count(const Batch *batch, const Count *count)
 {
 	SizeNote created = size_notes_get((SizeNoteKey){batch->table, 0, SIZE_NOTE_CREATED});
+	uint64 role_us = Max(size_notes_count(batch->table, batch->role, COUNT_SIZE).time_us,
+						 batch->relpages_read_us);
 
 	if (batch->has_own_count || is_replaced(batch, count) ||
+		is_after(role_us, count->latest_us + OLD_COUNT_US) ||
 		(created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us))
 		return;
 	refuse_batch(batch, psprintf(count->kind == COUNT_RELPAGES
@@ -228,7 +224,6 @@ static void check_known_count(const Batch *batch, const Count *count)
 {
 	if (is_replaced(batch, count) || covers_copy(batch, count, count->note.value))
 		return;
-	size_notes_put((SizeNoteKey){batch->table, batch->role, SIZE_NOTE_REFUSED}, 0);
 	refuse_batch(batch,
 				 psprintf("Your role has read %s on node %u, which gave " UINT64_FORMAT " pages.",
 						  count->kind == COUNT_SIZE ? "the table's size" : "pg_class.relpages",

@@ -12,10 +12,11 @@
  * 2. A count that once covered this copy stays sufficient, because later pages have only row versions
  *    that a loop on one server would miss too.
  * 3. A session that has measured the table itself asks the nodes only at its loop's first batch. A
- *    loop ends when its bound decreases or it pauses. A pool may then have passed the session on.
+ *    loop ends when its bound stops growing or it pauses. A pool may have passed the session on.
  * 4. A node that does not answer, or that may have given a count that it cannot name, counts as having
- *    given too small a count. The exception is a role that has got its count on this node within a
- *    day, so that another node's failure does not end a loop that has measured here.
+ *    given too small a count. This does not end the loop of a session that has just measured the
+ *    table. Nor does it count if the role has got a count here at least an hour later, because
+ *    otherwise one restart would stop all tools that measure and loop on different connections.
  * 5. ANALYZE and VACUUM reach other nodes late or never. A relpages that the role has read here in
  *    the meantime must cover this copy, because it would have been exact on one server.
  * 6. nodedb.reset_ctids() counts as a measurement by all roles on its node.

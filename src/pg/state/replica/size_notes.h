@@ -28,7 +28,6 @@ typedef enum SizeNoteKind
 	SIZE_NOTE_MAINTAINED,	 /* a client of this node has run that command */
 	SIZE_NOTE_CREATED,		 /* the value is how long before this note the origin created a table */
 	SIZE_NOTE_RESET,		 /* nodedb.reset_ctids() was called for a table */
-	SIZE_NOTE_REFUSED,		 /* a role's batch was refused because of a smaller count */
 	SIZE_NOTE_SUFFICIENT	 /* a count has covered this copy; the value is its time_us */
 } SizeNoteKind;
 
