@@ -50,6 +50,8 @@
 #define guc_malloc(level, size) malloc(size)
 #define guc_free free
 #define pg_is_random_since_16(function) false
+#define pg_reserved_connections() ReservedBackends
+#define pg_have_free_procs(n) HaveNFreeProcs(n)
 #define PG_CHECK_PERMISSIONS_PARAMETERS List *range_table, bool raises
 #define PG_ROLE_SETTINGS /* what CREATE ROLE depends on, in a list of names */
 #define TU_UpdateIndexes bool
@@ -105,6 +107,8 @@
 #define PG_ROLE_SETTINGS "createrole_self_grant",
 #define pg_is_random_since_16(function) \
 	((function) == F_RANDOM_NORMAL || (function) == F_ARRAY_SHUFFLE || (function) == F_ARRAY_SAMPLE)
+#define pg_reserved_connections() (SuperuserReservedConnections + ReservedConnections)
+#define pg_have_free_procs(n) HaveNFreeProcs(n, &(int){0})
 #define pg_stat_relid(table) ((table)->id)
 #define pg_stat_shared(table) ((table)->shared)
 #define PG_CHECK_PERMISSIONS_PARAMETERS List *range_table, List *permissions, bool raises

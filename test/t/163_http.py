@@ -9,12 +9,14 @@ import select
 import signal
 import socket
 import subprocess
+import time
 
-from harness import equal, fails, long_test, main, poll, setup, skip, test
+from harness import Error, equal, fails, long_test, main, poll, setup, skip, test
 from cluster import as_postgres
 from endpoints import address, ask, await_code, metrics
 from postgres import BIN
 import endpoints
+import pq
 
 CONTRIB = os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "..", "contrib")
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
@@ -247,6 +249,60 @@ def a_node_that_cannot_serve_is_live_but_not_ready(c):
     c.kill(2)
     check("no_majority", 4)
     equal(ask(c, 1, "/ready/haproxy").status, 503)
+
+
+def take_all_connections(c, i, stack):
+    sessions = []
+    try:
+        while True:
+            sessions.append(stack.enter_context(pq.Connection(c.dsn(i) + " user=crowd")))
+    except Error as error:
+        assert "connection slots" in str(error), error
+    return sessions
+
+
+@long_test
+def a_full_node_diverts_clients_while_another_has_room(c):
+    def status(i):
+        return c.value(i, "SELECT nodedb.status()")
+
+    endpoints.enable(c)
+    c.execute(1, "CREATE ROLE crowd LOGIN")
+    c.lead(1, 1)
+    with contextlib.ExitStack() as stack:
+        admin = {i: stack.enter_context(c.connect(i)) for i in c}
+        sessions = take_all_connections(c, 1, stack)
+        equal(await_code(c, 1, "too_many_connections").status, 503)
+        equal([ask(c, 1, path).status for path in ("/ready/haproxy", "/leader", "/live")],
+              [404, 503, 200])
+        assert "REACHED max_connections" in status(1), status(1)
+        sessions[0].execute("SELECT pg_advisory_xact_lock(1)")
+        equal(admin[1].value("SELECT reason FROM nodedb.ready()"), None)
+        poll("may_stop()", lambda: admin[2].value("SELECT may_stop FROM nodedb.may_stop(3)") == "t")
+        equal(c.leader(1), 1)
+
+        sessions.pop().close()
+        until = time.monotonic() + 2
+        while time.monotonic() < until:
+            equal(ask(c, 1, "/ready").status, 503, "one free slot does not end it")
+        take_all_connections(c, 1, stack)
+
+        take_all_connections(c, 2, stack)
+        await_code(c, 2, "too_many_connections")
+        sessions = take_all_connections(c, 3, stack)
+        for i in c:
+            equal(await_code(c, i, "ready").status, 200)
+        assert "no other ready node has room" in status(3), status(3)
+
+        for session in sessions:
+            session.close()
+        await_code(c, 1, "too_many_connections")
+        equal(ask(c, 3, "/ready").status, 200)
+        admin[2].execute("SELECT nodedb.drain_node(3)")
+        await_code(c, 1, "ready")
+        admin[2].execute("SELECT nodedb.resume_node(3)")
+    poll("free slots", lambda: all("max_connections" not in status(i) for i in c))
+    endpoints.enable(c)
 
 
 @long_test

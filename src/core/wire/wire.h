@@ -247,6 +247,7 @@ typedef struct WireHealth
 	uint32_t	unreached_groups;	/* data groups of whose replicas it reaches no majority; 0 from older nodes */
 	bool		disk_full;		/* it has only its reserve of disk space left */
 	bool		frees_space;	/* it runs a command such as DROP TABLE, for which a log may use its reserve */
+	bool		connections_full;	/* it has no free connection slots for ordinary roles */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

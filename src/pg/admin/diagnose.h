@@ -41,6 +41,7 @@ extern bool diagnose_address(Diagnosis *t);
 extern bool diagnose_no_majority(Diagnosis *t);
 extern bool diagnose_disk_full(Diagnosis *t);
 extern bool diagnose_no_worker(Diagnosis *t);
+extern bool diagnose_connections_full(Diagnosis *t);
 extern bool diagnose_drained(Diagnosis *t);
 extern bool diagnose_slot(Diagnosis *t);
 

@@ -134,6 +134,21 @@ bool diagnose_no_worker(Diagnosis *t)
 	return true;
 }
 
+bool diagnose_connections_full(Diagnosis *t)
+{
+	if (!is_running() || !read_u32(&nodedb_health->connections_full))
+		return false;
+	t->state = "running, but IT HAS REACHED max_connections";
+	t->clients = psprintf(
+		"Open sessions work, but new sessions of ordinary roles fail with SQLSTATE 53300. %s",
+		read_u32(&nodedb_health->diverts_clients)
+			? "The HTTP checks fail, so that load balancers send new clients to other nodes."
+			: "This does not fail the HTTP checks while no other ready node has room.");
+	t->remedy = "Close idle sessions or use a connection pool. Otherwise, increase "
+				"max_connections and restart this server.";
+	return true;
+}
+
 bool diagnose_group(Diagnosis *t)
 {
 	char text[HEALTH_TEXT_BYTES];
@@ -378,6 +393,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_lost_parts(&out[n]);
 	n += diagnose_drained(&out[n]);
 	n += diagnose_no_worker(&out[n]);
+	n += diagnose_connections_full(&out[n]);
 	n += diagnose_differs(&out[n]);
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);

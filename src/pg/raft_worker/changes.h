@@ -23,6 +23,8 @@ extern void drain_undo_turn(void);
 
 /* Publish the raft worker's part of serving_check(), after the status (serving_watch.c). */
 extern void serving_watch_turn(void);
+/* Whether members[index] is another node, and reports that it takes clients. */
+extern bool serving_watch_peer_is_ready(uint32 index);
 /* Whether this node has seen its own removal in the list of members. */
 extern bool serving_watch_has_left(void);
 

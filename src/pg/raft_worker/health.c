@@ -4,6 +4,7 @@
  * (node/member_health.h).
  */
 #include "changes.h"
+#include "connection_watch.h"
 #include "flow_control.h"
 #include "progress_watch.h"
 #include "space_watch.h"
@@ -241,6 +242,7 @@ void health_publish(void)
 	drain_undo_turn();
 	if (checked_at == 0)
 		removal_check_recall();
+	own.connections_full = connection_watch_turn();
 	space_watch_turn(&own);
 	progress_watch_turn();
 	serving_watch_turn();

@@ -113,15 +113,20 @@ static bool server_is_stopping(void)
 	return stopping;
 }
 
-static bool other_member_is_ready(uint32 catch_up_ms_max)
+bool serving_watch_peer_is_ready(uint32 index)
 {
 	const NodedbShared *s = nodedb_shared;
 
-	for (uint32 i = 0; i < s->n_members; i++)
-		if (s->members[i].node != s->self && s->member_connected[i] && s->members[i].drained == 0 &&
-			s->member_health[i].seen.known &&
-			member_health_reason(&s->member_health[i].seen) == SERVING_READY &&
-			s->member_health[i].seen.said.catch_up_ms <= catch_up_ms_max)
+	return s->members[index].node != s->self && s->member_connected[index] &&
+		   s->members[index].drained == 0 && s->member_health[index].seen.known &&
+		   member_health_reason(&s->member_health[index].seen) == SERVING_READY;
+}
+
+static bool other_member_is_ready(uint32 catch_up_ms_max)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (serving_watch_peer_is_ready(i) &&
+			nodedb_shared->member_health[i].seen.said.catch_up_ms <= catch_up_ms_max)
 			return true;
 	return false;
 }

@@ -14,6 +14,7 @@
 #include <stdatomic.h>
 
 #include "placement.h"
+#include "state/member/health.h"
 #include "state/member/serving.h"
 #include "shmem.h"
 
@@ -60,7 +61,8 @@ static bool leads_default_group(void)
 	return status->raft.state == RAFT_LEADER;
 }
 
-static HttpAnswer answer_readiness(bool must_lead, unsigned status_if_drained)
+/* A node that is drained or full takes no new clients, but its open sessions work. */
+static HttpAnswer answer_readiness(bool must_lead, unsigned status_if_sessions_work)
 {
 	Serving serving;
 
@@ -70,9 +72,12 @@ static HttpAnswer answer_readiness(bool must_lead, unsigned status_if_drained)
 							"PostgreSQL is starting or in recovery.");
 	serving = serving_check();
 	if (serving.reason == SERVING_DRAINED)
-		return plain_answer(status_if_drained, serving.code, serving.detail);
+		return plain_answer(status_if_sessions_work, serving.code, serving.detail);
 	if (!serving.ready)
 		return plain_answer(MHD_HTTP_SERVICE_UNAVAILABLE, serving.code, serving.detail);
+	if (pg_atomic_read_u32(&nodedb_health->diverts_clients))
+		return plain_answer(status_if_sessions_work, "too_many_connections",
+							"The node has reached max_connections, and another node has room.");
 	if (!must_lead)
 		return plain_answer(MHD_HTTP_OK, serving.code, serving.detail);
 	if (leads_default_group())

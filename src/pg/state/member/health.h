@@ -48,6 +48,10 @@ typedef struct NodedbHealth
 	/* Nodes whose drain has failed, or 0. Backends add them, for raft_worker/drain_undo.c. */
 	pg_atomic_uint32 drain_undo[HEALTH_DRAIN_UNDOS];
 
+	/* From raft_worker/connection_watch.c. */
+	pg_atomic_uint32 connections_full; /* ordinary roles have recently found no free slot */
+	pg_atomic_uint32 diverts_clients;  /* and another node has room, so the HTTP checks fail */
+
 	/* For disk_space.c. */
 	pg_atomic_uint64 frees_space_until_ms; /* backends: a command such as DROP TABLE is running */
 	pg_atomic_uint32 full_group_count;
