@@ -170,7 +170,8 @@ def slow_data_disk(c):
 
 @long_test
 def full_data_disk(c):
-    check_sickness(c, lambda: disk_fault(c, "data", IS_FULL), ["No space left on device"])
+    check_sickness(c, lambda: disk_fault(c, "data", IS_FULL), ["No space left on device"], [1])
+    check_sickness(c, lambda: disk_fault(c, "data", IS_FULL), ["A DROP or TRUNCATE on"], [SICK])
 
 
 @long_test
