@@ -8,6 +8,7 @@
 #define STEP_MS_MAX 400		   /* a longer gap is a pause of this process, and proves nothing */
 #define ALLOWANCE_MS_MAX 10000 /* for finishing a long step later than the peers */
 #define SLOWER_TIMES 10
+#define BACKLOG_TIMES 3 /* a backlog of so many times the applied commits is no progress */
 #define FLUSH_RECENT_MS 1000
 #define STRUGGLE_MS 500	 /* a wait of this length postpones the return to service */
 #define RELAPSE_MS 60000 /* a trouble within this time of the last one doubles the hold */
@@ -115,6 +116,16 @@ static uint64_t wait_age_ms(const Progress *p, Trouble trouble)
 	return p->waits[trouble].since_ms == 0 ? 0 : p->sampled_ms - p->waits[trouble].since_ms;
 }
 
+/* The position moves only when the node has applied a good part of the commits that came after it. */
+static uint64_t slow_apply_position(const Progress *p, const ProgressSample *s)
+{
+	const ProgressWait *wait = &p->waits[TROUBLE_SLOW_APPLY];
+
+	if (wait->since_ms != 0 && s->backlog > BACKLOG_TIMES * (s->applied - wait->position))
+		return wait->position;
+	return s->applied;
+}
+
 static void measure_waits(Progress *p, const ProgressSample *s)
 {
 	static const Trouble stalls[] = {TROUBLE_FLUSH, TROUBLE_RECEIVE, TROUBLE_APPLY};
@@ -127,6 +138,7 @@ static void measure_waits(Progress *p, const ProgressSample *s)
 				 s->slow_flush_us > 0 && s->now_ms < p->flushed_ms + FLUSH_RECENT_MS, 0);
 	measure_wait(p, s, TROUBLE_RECEIVE, lacks_entries(s), s->stored);
 	measure_wait(p, s, TROUBLE_APPLY, s->applying, s->applied);
+	measure_wait(p, s, TROUBLE_SLOW_APPLY, s->applying, slow_apply_position(p, s));
 	measure_wait(p, s, TROUBLE_UNREACHED, s->unreached_group_count > 0, 0);
 	p->sampled_ms = s->now_ms;
 	p->wait_ms = 0;
@@ -144,7 +156,8 @@ static bool is_outpaced(const Progress *p, const ProgressSample *s, Trouble trou
 /* Such a node cannot serve, so one peer that can is reason enough to send the clients there. */
 static bool is_stalled(const Progress *p, const ProgressSample *s, Trouble trouble)
 {
-	if (trouble == TROUBLE_SLOW_LOG || trouble == TROUBLE_UNREACHED || !any_peer_is_ready(s))
+	if (trouble == TROUBLE_SLOW_LOG || trouble == TROUBLE_SLOW_APPLY ||
+		trouble == TROUBLE_UNREACHED || !any_peer_is_ready(s))
 		return false;
 	return exceeds(&p->waits[trouble].one, PROGRESS_STALLED_MS) ||
 		   (p->trouble == trouble && wait_age_ms(p, trouble) >= PROGRESS_OUTPACED_MS);

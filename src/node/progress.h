@@ -23,12 +23,13 @@
 typedef enum Trouble
 {
 	TROUBLE_NONE = 0,
-	TROUBLE_FLUSH,	   /* a flush of the log does not finish */
-	TROUBLE_SLOW_LOG,  /* flushes finish, but take long */
-	TROUBLE_RECEIVE,   /* a peer has committed entries that this node does not get */
-	TROUBLE_APPLY,	   /* the oldest committed entry does not get applied */
-	TROUBLE_UNREACHED, /* data groups are unavailable from this node */
-	TROUBLE_RECOVERING /* no trouble is left, but the node has not yet returned to service */
+	TROUBLE_FLUSH,		/* a flush of the log does not finish */
+	TROUBLE_SLOW_LOG,	/* flushes finish, but take long */
+	TROUBLE_RECEIVE,	/* a peer has committed entries that this node does not get */
+	TROUBLE_APPLY,		/* the oldest committed entry does not get applied */
+	TROUBLE_SLOW_APPLY, /* entries get applied, but only a small part of those that wait */
+	TROUBLE_UNREACHED,	/* data groups are unavailable from this node */
+	TROUBLE_RECOVERING	/* no trouble is left, but the node has not yet returned to service */
 } Trouble;
 
 /* What a peer has last reported. */
@@ -49,7 +50,8 @@ typedef struct ProgressSample
 	bool flushing;
 	uint64_t slow_flush_us; /* how long the last flush took, if the last few were slow; else 0 */
 	uint64_t stored;		/* committed entries in the log, as in WireHealth.reached */
-	uint64_t applied;		/* any number that changes when an entry is applied */
+	uint64_t applied;		/* a count of the applied commits */
+	uint64_t backlog;		/* the commits that wait to be applied */
 	bool applying;
 	uint32_t catch_up_ms;
 	uint32_t unreached_group_count;

@@ -81,6 +81,31 @@ static void a_node_that_advances_is_not_sick(void **state)
 	}
 }
 
+/* Returns the time until the node is sick, if it applies `percent` of the commits that arrive. */
+static uint32_t ms_until_sick_at_speed(uint32_t percent, uint32_t limit_ms)
+{
+	uint32_t ms = 0;
+
+	for (sample.applying = true; ms < limit_ms && progress.trouble == TROUBLE_NONE; ms += STEP_MS)
+	{
+		sample.applied += percent;
+		sample.backlog += 100 - percent;
+		step();
+	}
+	return ms;
+}
+
+static void only_a_much_slower_applier_is_sick(void **state)
+{
+	assert_int_equal(ms_until_sick_at_speed(20, NEVER), PROGRESS_OUTPACED_MS + STEP_MS);
+	assert_int_equal(progress.trouble, TROUBLE_SLOW_APPLY);
+	begin(state);
+	assert_int_equal(ms_until_sick_at_speed(80, 20000), 20000);
+	begin(state);
+	peers[0].catch_up_ms = 1000;
+	assert_int_equal(ms_until_sick_at_speed(1, NEVER), NEVER);
+}
+
 static void a_long_step_of_all_nodes_may_end_later_on_one(void **state)
 {
 	(void) state;
@@ -175,6 +200,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(each_trouble_counts_after_two_seconds),
 		TEST(a_node_that_advances_is_not_sick),
+		TEST(only_a_much_slower_applier_is_sick),
 		TEST(a_long_step_of_all_nodes_may_end_later_on_one),
 		TEST(a_trouble_of_most_nodes_leaves_them_in_service),
 		TEST(silent_peers_and_pauses_prove_nothing),

@@ -27,6 +27,9 @@ static const struct
 		 "Check the server log, the data disk, and the wait event of the nodedb "
 		 "applier in pg_stat_activity. The node returns to service when it has caught "
 		 "up."},
+	[TROUBLE_SLOW_APPLY] = {"FAR BEHIND (it applies commits much more slowly than the other nodes)",
+							"Check this node's data disk, memory and CPU load. The node returns to "
+							"service when it has caught up."},
 	[TROUBLE_UNREACHED] = {"CANNOT REACH A DATA GROUP THAT OTHER NODES REACH", CHECK_NETWORK},
 	[TROUBLE_RECOVERING] = {"RECOVERING (it has recently failed to keep up with the other nodes)",
 							"Nothing. The node returns to service when it has kept up for some "

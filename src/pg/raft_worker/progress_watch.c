@@ -69,6 +69,7 @@ void progress_watch_turn(void)
 	ProgressPeer peers[RAFT_MEMBERS_MAX];
 	uint64 now_ms = serving_clock_ms();
 	uint64 turn = pg_atomic_read_u64(&nodedb_shared->turn);
+	uint64 tickets_end = pg_atomic_read_u64(&nodedb_shared->tickets_end);
 	StoreStatus log;
 
 	/* A starting node is not ready anyway, and its backlog is no trouble. */
@@ -79,20 +80,19 @@ void progress_watch_turn(void)
 		return;
 	}
 	store_status(rw.store, &log);
-	progress_step(
-		&progress,
-		&(ProgressSample){.now_ms = now_ms,
-						  .flush_count = log.flushes,
-						  .flushing = store_undurable_bytes(rw.store) > 0,
-						  .slow_flush_us = vfs_posix_slow_job_us(rw.vfs),
-						  .stored = node_stored_position(rw.node),
-						  .applied = turn,
-						  .applying = turn < pg_atomic_read_u64(&nodedb_shared->tickets_end) &&
-									  !stop_event_holds_process(),
-						  .catch_up_ms = flow_control_catch_up_ms(),
-						  .unreached_group_count = count_unreached_groups(),
-						  .peers = peers,
-						  .peer_count = list_peers(peers, now_ms)});
+	progress_step(&progress,
+				  &(ProgressSample){.now_ms = now_ms,
+									.flush_count = log.flushes,
+									.flushing = store_undurable_bytes(rw.store) > 0,
+									.slow_flush_us = vfs_posix_slow_job_us(rw.vfs),
+									.stored = node_stored_position(rw.node),
+									.applied = turn,
+									.backlog = tickets_end - turn,
+									.applying = turn < tickets_end && !stop_event_holds_process(),
+									.catch_up_ms = flow_control_catch_up_ms(),
+									.unreached_group_count = count_unreached_groups(),
+									.peers = peers,
+									.peer_count = list_peers(peers, now_ms)});
 	pg_atomic_write_u32(&nodedb_health->trouble, progress.trouble);
 }
 
