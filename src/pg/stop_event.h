@@ -12,6 +12,8 @@
  *             split-added        split_group() has its locks and the new group, and has given it no table yet
  *             snapshot-taken     a cluster snapshot is taken and applied here, but not materialized
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
+ *             remote-speculative a branch has a row of INSERT ... ON CONFLICT, which is checked and not confirmed
+ *             remote-replied     one of several requests to branches is answered, and that branch's next one is not sent
  *             branches-released  the bases of remote groups are known, and the branches roll back
  *             before-ask         the chunks are in the log, the other nodes have not been asked about them
  *             before-propose     the write set is encoded, nothing is in the log

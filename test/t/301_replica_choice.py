@@ -9,7 +9,7 @@ import contextlib
 from harness import equal, fails, long_test, main, poll, setup, test
 from lock_sessions import Sessions
 import replicas
-from scenario import make
+from scenario import make, release, stopped
 from workers import paused
 
 BRANCHES_MAX = 4
@@ -191,6 +191,46 @@ def a_lock_that_was_violated_between_two_branches_fails_the_commit(c):
 
 
 @test
+def a_failover_during_an_upsert_keeps_the_constraints(c):
+    """The row has passed its checks, but has no keys in the write set yet."""
+    prepare(c)
+    unlocked = "SET nodedb.row_locks = off; "
+    for constraint in "UNIQUE (n) DEFERRABLE", "EXCLUDE (n WITH =)":
+        make(c, "SET nodedb.default_data_group = 2;"
+             f"CREATE TABLE seat (id int PRIMARY KEY, n int, {constraint})")
+        with Sessions(c) as s:
+            t = s.on(HERE, unlocked + "SET nodedb.stop_at = 'remote-speculative'")
+            t.connection.send("INSERT INTO seat VALUES (1, 7) ON CONFLICT (id) DO NOTHING")
+            stopped(c, HERE, "remote-speculative")
+            lose_branch(c, t)
+            s.on(2, unlocked + "INSERT INTO seat VALUES (2, 7)")
+            c.wait_caught_up()
+            release(c, HERE, "remote-speculative")
+            equal((t.outcome(), c.execute(1, "TABLE seat")), ("40001", [("2", "7")]), constraint)
+        make(c, "DROP TABLE seat")
+
+
+@test
+def repeated_fragments_show_one_state(c):
+    """The branch is lost when it has answered for all of group 3, and for a part of group 2."""
+    prepare(c)
+    event = "remote-replied"
+    with Sessions(c) as s:
+        t = s.on(HERE, f"SET nodedb.stop_at = '{event}'")
+        t.connection.send("SELECT sum(n) FROM a WHERE id <= 50 UNION ALL SELECT sum(n) FROM b"
+                          " UNION ALL SELECT sum(n) FROM a WHERE id > 50")
+        stopped(c, HERE, event)
+        release(c, HERE, event)
+        stopped(c, HERE, event)
+        lose_branch(c, t)
+        c.execute(2, "UPDATE a SET n = 1 WHERE id = 1; UPDATE b SET n = -1 WHERE id = 1")
+        release(c, HERE, event)
+        stopped(c, HERE, event)
+        release(c, HERE, event)
+        equal(t.result(), [("1",), ("-1",), ("0",)])
+
+
+@test
 def a_foreign_key_check_survives_an_update_of_its_parent(c):
     prepare(c)
     make(c, "SET nodedb.default_data_group = 2;"
@@ -224,14 +264,30 @@ def overlapping_transactions_do_not_starve_healing(c):
         return c.execute(HERE, "SELECT FROM nodedb.replicas WHERE group_id = 2"
                          " AND progress LIKE '%waiting for transactions%'")
 
+    def mover_waits(since, column="waitstart"):
+        return poll("the mover to wait", lambda: c.value(
+            HERE, f"SELECT {column} FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE"
+            " backend_type = 'nodedb replica mover' AND locktype = 'relation' AND waitstart > $1",
+            since, consistency="local"), 60)
+
     with Sessions(c) as s:
         first = s.on(HERE, "BEGIN; SELECT FROM a")
         configure("'2s'")
         c.kill(3)
         try:
             poll("the mover to wait", is_busy, 60)
+            starved = c.value(
+                HERE, "SELECT now() + current_setting('nodedb.commit_timeout')::interval")
+            spared = s.on(HERE, "BEGIN; SELECT FROM a")
+            # A mover that ends while it asks for an eviction must not leave the request behind.
+            with paused(c, HERE, "guard"):
+                first.run("SELECT FROM a; COMMIT")
+                mover_waits(starved, "pg_terminate_backend(pid, 60000)")
+            since = c.value(HERE, "SELECT now()")
+            for _ in range(5):
+                since = mover_waits(since)
             second = s.on(HERE, "BEGIN; SELECT FROM a")
-            first.run("SELECT FROM a; COMMIT")
+            spared.run("SELECT FROM a; COMMIT")
             short = s.on(HERE)
 
             def is_healed():

@@ -17,7 +17,7 @@ extern void eviction_abort_holders(const LOCKTAG *tag, const char *reason);
  * after `grace_ms`. The queued request keeps new ones out meanwhile, so short ones do not fail.
  */
 extern void eviction_begin(int grace_ms);
-/* The wait has ended, perhaps with an error. */
+/* Call this after the wait, also at an error or an exit: another process will get the PGPROC. */
 extern void eviction_end(void);
 /* For the guard. Returns whether it should call again soon. */
 extern bool eviction_watch(void);

@@ -29,6 +29,7 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/bufmgr.h"
+#include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/smgr.h"
@@ -84,20 +85,22 @@ bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms)
 							  &(LockRequest){tag, mode});
 }
 
+static void end_eviction(int code, Datum arg)
+{
+	eviction_end();
+}
+
 bool moves__force_lock(const LOCKTAG *tag)
 {
 	volatile bool is_locked;
 
 	eviction_begin(EVICTION_GRACE_MS);
-	PG_TRY();
+	PG_ENSURE_ERROR_CLEANUP(end_eviction, (Datum) 0);
 	{
 		is_locked = moves__try_lock(tag, AccessExclusiveLock, 2 * EVICTION_GRACE_MS);
 	}
-	PG_FINALLY();
-	{
-		eviction_end();
-	}
-	PG_END_TRY();
+	PG_END_ENSURE_ERROR_CLEANUP(end_eviction, (Datum) 0);
+	eviction_end();
 	return is_locked;
 }
 

@@ -9,6 +9,7 @@
 #include "storage_internal.h"
 
 #include "capture/writeset_internal.h"
+#include "stop_event.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -215,6 +216,7 @@ static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 toke
 
 	if (remote_is_empty())
 		return;
+	STOP_EVENT("remote-speculative");
 	begin_change(&request, STORAGE_CONFIRM, rel, InvalidCommandId);
 	protocol_put_tid(&request.bytes, &slot->tts_tid);
 	pq_sendbyte(&request.bytes, succeeded);

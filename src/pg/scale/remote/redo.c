@@ -38,7 +38,8 @@ static struct
 {
 	List *changes; /* their levels never decrease */
 	Size bytes;
-	Bitmapset *incomplete; /* groups */
+	Bitmapset *incomplete;	   /* groups */
+	Bitmapset *needs_old_base; /* groups with a new row whose constraints a failover cannot check */
 } recorded;
 
 /* ---- recording ---- */
@@ -57,6 +58,17 @@ bool redo_is_possible(NdGroupId group)
 	return !IsolationUsesXactSnapshot() && !bms_is_member((int) group, recorded.incomplete);
 }
 
+/* A branch that repeats a change finds only the violations of immediate unique constraints. */
+static bool has_unrepeated_checks(Relation rel)
+{
+	const RelationInfo *info = relation_entry_full(rel)->info;
+
+	for (int i = 0; i < info->n_uniques; i++)
+		if (info->uniques[i]->deferrable)
+			return true;
+	return info->exclusive || (info->identity != NULL && info->identity->deferrable);
+}
+
 void redo_record(Request *request, TM_Result result, ItemPointer tid,
 				 const ItemPointerData *versions, int count)
 {
@@ -65,12 +77,16 @@ void redo_record(Request *request, TM_Result result, ItemPointer tid,
 	Size bytes = size + request->bytes.len + (row != NULL ? row->t_len : 0);
 	MemoryContext caller;
 	Change *change;
+	bool needs_old_base;
 
 	request->is_unrecorded = result == TM_Ok;
 	if (result != TM_Ok || !redo_is_possible(request->group) ||
 		recorded.bytes + bytes > REDO_BYTES_MAX)
 		return;
+	needs_old_base = count > 0 && has_unrepeated_checks(request->rel);
 	caller = MemoryContextSwitchTo(TopTransactionContext);
+	if (needs_old_base)
+		recorded.needs_old_base = bms_add_member(recorded.needs_old_base, (int) request->group);
 	change = palloc0(size);
 	change->group = request->group;
 	change->relid = RelationGetRelid(request->rel);
@@ -207,7 +223,7 @@ bool redo_excludes_conflicts(NdGroupId group, uint64 base, Link *link)
 	EntryKey keys[KEYS_PER_CHECK];
 	uint32 count = 0;
 
-	if (!cluster_runs_0_7())
+	if (!cluster_runs_0_7() || bms_is_member((int) group, recorded.needs_old_base))
 		return false;
 	for (uint32 i = 0; i < taken_count; i++)
 	{

@@ -10,8 +10,9 @@
  * 2. No replica holds the row locks between the two branches. The group's base therefore stays that
  *    of the lost branch (remote.c), so the certifier sees every conflict of that time. It advances
  *    again only if the new replica's certifier knows of no such conflict when the new branch has all
- *    the locks. A change whose keys are not in the write set yet needs no such check: nothing
- *    depends on it so far, so it counts as made by the new branch.
+ *    the locks. That check misses a change whose keys are not in the write set yet. Such a change
+ *    counts as made by the new branch, unless it has passed an exclusion or a deferrable constraint
+ *    on the old one. So the base never advances after a new row in a table that has one.
  * 3. Each failover of a group begins a new generation of tuple IDs. An older ID, which only the
  *    executor can have (remote.h, invariant 3), names the same row as before or raises 40001.
  */

@@ -29,6 +29,7 @@
 #include "state/replica/replicas.h"
 #include "state/replica/restored_part.h"
 #include "state/replica/routes.h"
+#include "stop_event.h"
 #include "transaction_end.h"
 #include "state/worker/worker_session.h"
 #include "state/member/cluster_version.h"
@@ -876,10 +877,22 @@ static void call_places(RemoteService service, RemoteCall *calls, int count)
 		if (sent[i] == count)
 			continue;
 		call->reply = receive_from_place(place_of(call->group), &headers[i], call->request);
+		STOP_EVENT("remote-replied");
 		sent[i] = send_next_call(list_nth(current.branches, i), service, calls, sent[i] + 1, count,
 								 &headers[i]);
 		left--;
 	}
+}
+
+/*
+ * A reply may name a cursor in its branch, so all requests of a group move together. So do those of a
+ * lost branch, because the first of them may take a snapshot for all, and would take a newer one.
+ */
+static bool move_together(NdGroupId group, NdGroupId other)
+{
+	const Branch *branch = place_of(group)->branch;
+
+	return group == other || (branch->link == NULL && branch == place_of(other)->branch);
 }
 
 void remote_call_many(RemoteService service, RemoteCall *calls, int count)
@@ -889,10 +902,9 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 	for (int i = 0; i < count; i++)
 		(void) remote_place(calls[i].group);
 	call_places(service, calls, count);
-	/* A reply may name a cursor in its branch, so all requests of a group move together. */
 	for (int i = 0; i < count; i++)
 		for (int j = 0; calls[i].reply == NULL && j < count; j++)
-			if (calls[j].group == calls[i].group)
+			if (move_together(calls[i].group, calls[j].group))
 				calls[j].reply = NULL;
 	for (int i = 0; i < count; i++)
 	{
