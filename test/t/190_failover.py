@@ -490,20 +490,20 @@ def a_size_from_a_failed_node_is_refused(c):
 def only_a_loop_that_measured_here_outlasts_another_node(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(1, SIZE)
-    with c.connect(2) as session:
-        c.pause(1)
-        try:
-            pages = session.value(SIZE)
-            check_refused(c, "Node 1 does not answer")
-            equal(count_by_pages(session, pages), 40)
-        finally:
-            c.resume(1)
+    with c.connect(2) as running, c.connect(2) as late:
+        running.execute(SIZE)
+        running.execute(BATCH % (0, 1))
+        late.execute(SIZE)
+        c.execute(1, SIZE)
         c.kill(1)
-        equal(count_by_pages(session, pages), 40)
+        equal(len(running.execute(BATCH % (1, 99))), 40)
+        fails("55000", late.execute, BATCH % (0, 99))
+        equal(poll("a loop that measures after the failure",
+                   lambda: count_by_pages(late, late.value(SIZE))), 40)
+        check_refused(c, "Node 1 does not answer")
         c.start(1)
         c.wait_caught_up()
-        equal(count_by_pages(session, session.value(SIZE)), 40)
+        equal(count_by_pages(late, late.value(SIZE)), 40)
         check_refused(c, "Node 1 no longer knows")
 
 

@@ -21,7 +21,6 @@
 #include "utils/rel.h"
 
 #define ANSWER_MS 5000
-#define OPTIONAL_ANSWER_MS 250 /* if the batch can run without the answer */
 #define LOOP_PAUSE_MS 60000
 #define OLD_COUNT_US ((int64) USECS_PER_HOUR)
 #define REPLY_BYTES (COUNT_KINDS * 3 * sizeof(uint64))
@@ -46,7 +45,6 @@ typedef struct Batch
 	uint64 measured_us; /* by this session, or by nodedb.reset_ctids() */
 	uint64 relpages_set_us;
 	uint64 relpages_read_us;
-	bool has_own_count; /* invariant 4 */
 } Batch;
 
 /* A node's count, which it gave at some time between two readings of this node's clock. */
@@ -125,14 +123,10 @@ static OwnLoop *find_own_loop(Oid relid)
 	return own_loops != NULL ? hash_search(own_loops, &relid, HASH_FIND, NULL) : NULL;
 }
 
-static bool is_recent(uint64 time_ms)
-{
-	return time_ms != 0 && monotonic_ms() <= time_ms + LOOP_PAUSE_MS;
-}
-
 static bool continues_loop(const OwnLoop *loop, BlockNumber bound)
 {
-	return loop != NULL && is_recent(loop->active_ms) && bound > loop->bound;
+	return loop != NULL && loop->active_ms != 0 && bound > loop->bound &&
+		   monotonic_ms() <= loop->active_ms + LOOP_PAUSE_MS;
 }
 
 static bool is_after(uint64 own_us, int64 other_us)
@@ -168,9 +162,6 @@ static Batch describe_batch(Oid relid, uint32 role)
 	batch.relpages_set_us =
 		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
 	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
-	batch.has_own_count =
-		(loop != NULL && is_recent(Max(loop->measured_us / 1000, loop->active_ms))) ||
-		(reset.time_us != 0 && reset.time_us + SIZE_NOTES_RECENT_US > monotonic_us());
 	return batch;
 }
 
@@ -184,8 +175,8 @@ static void refuse_batch(const Batch *batch, const char *cause)
 					   "skip rows.",
 					   cause, batch->pages),
 			 errhint("Take the loop's bound from pg_relation_size() on the connection that "
-					 "runs the batches. If the bound does not depend on that size, call "
-					 "nodedb.reset_ctids(%s) on this node.",
+					 "runs the batches. If the bound is from this node or from no size at all, the "
+					 "table's owner can instead call nodedb.reset_ctids(%s) on this node.",
 					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
 }
 
@@ -203,15 +194,21 @@ static bool is_replaced(const Batch *batch, const Count *count)
 }
 
 /* Invariant 4. No role can have got a count before the table existed. */
-static void check_unknown_count(const Batch *batch, const Count *count)
+static bool may_use_unknown_count(const Batch *batch, const Count *count)
 {
 	SizeNote created = size_notes_get((SizeNoteKey){batch->table, 0, SIZE_NOTE_CREATED});
 	uint64 role_us = Max(size_notes_count(batch->table, batch->role, COUNT_SIZE).time_us,
 						 batch->relpages_read_us);
+	bool is_before_table =
+		created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us;
 
-	if (batch->has_own_count || is_replaced(batch, count) ||
-		is_after(role_us, count->latest_us + OLD_COUNT_US) ||
-		(created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us))
+	return !is_before_table && !is_replaced(batch, count) &&
+		   !is_after(role_us, count->latest_us + OLD_COUNT_US);
+}
+
+static void check_unknown_count(const Batch *batch, const Count *count)
+{
+	if (!may_use_unknown_count(batch, count))
 		return;
 	refuse_batch(batch, psprintf(count->kind == COUNT_RELPAGES
 									 ? "Your role has read pg_class.relpages on node %u."
@@ -249,17 +246,19 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 {
 	NodeCall call = {.command = CALL_SIZE_NOTES,
 					 .node = node,
-					 .timeout_ms = batch->has_own_count ? OPTIONAL_ANSWER_MS : ANSWER_MS,
+					 .timeout_ms = ANSWER_MS,
 					 .needs_connection = true};
+	Count absent = {node, COUNT_FORGOTTEN, .latest_us = (int64) size_notes_absent_since_us(node)};
 	NdBuf *request = mailbox_begin();
 	uint64 sent_us = monotonic_us();
 	NdReader reply;
 
 	nd_buf_u64(request, batch->table);
 	nd_buf_u32(request, batch->role);
-	if (mailbox_call(call, false, &reply) != NULL || nd_reader_left(&reply) != REPLY_BYTES)
+	if (absent.latest_us != 0 || mailbox_call(call, false, &reply) != NULL ||
+		nd_reader_left(&reply) != REPLY_BYTES)
 	{
-		if (!batch->has_own_count)
+		if (absent.latest_us == 0 || may_use_unknown_count(batch, &absent))
 			refuse_batch(batch, psprintf("Node %u does not answer, and your role may have read the "
 										 "table's size there.",
 										 node));
@@ -294,8 +293,7 @@ static void check_batch(Batch batch)
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node != nodedb_shared->self &&
-			!nodedb_shared->members[i].witness &&
-			!(batch.has_own_count && nodedb_shared->member_health[i].seen.silent))
+			!nodedb_shared->members[i].witness)
 			nodes = lappend_int(nodes, (int) nodedb_shared->members[i].node);
 	LWLockRelease(nodedb_shared->status_lock);
 	foreach (node, nodes)

@@ -14,9 +14,8 @@
  * 3. A session that has measured the table itself asks the nodes only at its loop's first batch. A
  *    loop ends when its bound stops growing or it pauses. A pool may have passed the session on.
  * 4. A node that does not answer, or that may have given a count that it cannot name, counts as having
- *    given too small a count. This does not end the loop of a session that has just measured the
- *    table. Nor does it count if the role has got a count here at least an hour later, because
- *    otherwise one restart would stop all tools that measure and loop on different connections.
+ *    given too small a count when it failed. Any session's count from an hour later replaces that,
+ *    or else one restart would stop all tools that measure and loop on different connections.
  * 5. ANALYZE and VACUUM reach other nodes late or never. A relpages that the role has read here in
  *    the meantime must cover this copy, because it would have been exact on one server.
  * 6. nodedb.reset_ctids() counts as a measurement by all roles on its node.

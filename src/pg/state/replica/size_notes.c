@@ -165,6 +165,19 @@ void size_notes_put_creation(Oid type)
 		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, Max(delay_us, 0));
 }
 
+uint64 size_notes_absent_since_us(NdNodeId node)
+{
+	SizeNote note = size_notes_get((SizeNoteKey){0, 0, SIZE_NOTE_ABSENT, node});
+
+	return note.value != 0 ? note.time_us : 0;
+}
+
+void size_notes_put_absence(NdNodeId node, bool is_absent)
+{
+	if (is_absent != (size_notes_absent_since_us(node) != 0))
+		size_notes_put((SizeNoteKey){0, 0, SIZE_NOTE_ABSENT, node}, is_absent);
+}
+
 void size_notes_forget(void)
 {
 	uint64 now_us = monotonic_us();

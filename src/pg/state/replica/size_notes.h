@@ -28,6 +28,7 @@ typedef enum SizeNoteKind
 	SIZE_NOTE_MAINTAINED,	 /* a client of this node has run that command */
 	SIZE_NOTE_CREATED,		 /* the value is how long before this note the origin created a table */
 	SIZE_NOTE_RESET,		 /* nodedb.reset_ctids() was called for a table */
+	SIZE_NOTE_ABSENT,		 /* whether a member is disconnected or silent */
 	SIZE_NOTE_SUFFICIENT	 /* a count has covered this copy; the value is its time_us */
 } SizeNoteKind;
 
@@ -37,7 +38,7 @@ typedef struct SizeNoteKey
 	uint64 table;
 	uint32 role;
 	uint32 kind;   /* SizeNoteKind */
-	uint64 source; /* SUFFICIENT: identifies the node and the kind of its count */
+	uint64 source; /* the node, and for SUFFICIENT also the kind of its count */
 } SizeNoteKey;
 
 typedef struct SizeNote
@@ -70,6 +71,10 @@ extern SizeNote size_notes_count(uint64 table, uint32 role, CountKind kind);
 extern void size_notes_put_relpages(Oid relid, bool is_by_client);
 /* Note that a command is creating this type, which may be a table's row type. */
 extern void size_notes_put_creation(Oid type);
+/* Called by the raft worker. */
+extern void size_notes_put_absence(NdNodeId node, bool is_absent);
+/* Returns 0 if the member is connected and responds. */
+extern uint64 size_notes_absent_since_us(NdNodeId node);
 /* Note that any count until now may be lost. */
 extern void size_notes_forget(void);
 
