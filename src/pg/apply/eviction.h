@@ -14,7 +14,7 @@ extern void eviction_abort_holders(const LOCKTAG *tag, const char *reason);
 
 /*
  * Call this before waiting for a table's lock. The guard aborts the transactions that still hold it
- * after `grace_ms`. The queued request keeps new ones out meanwhile, so short ones do not fail.
+ * after `grace_ms`. The queued request keeps new ones out meanwhile, so short ones rarely fail.
  */
 extern void eviction_begin(int grace_ms);
 /* Call this after the wait, also at an error or an exit: another process will get the PGPROC. */

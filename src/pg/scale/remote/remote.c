@@ -884,17 +884,6 @@ static void call_places(RemoteService service, RemoteCall *calls, int count)
 	}
 }
 
-/*
- * A reply may name a cursor in its branch, so all requests of a group move together. So do those of a
- * lost branch, because the first of them may take a snapshot for all, and would take a newer one.
- */
-static bool move_together(NdGroupId group, NdGroupId other)
-{
-	const Branch *branch = place_of(group)->branch;
-
-	return group == other || (branch->link == NULL && branch == place_of(other)->branch);
-}
-
 void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 {
 	Bitmapset *repeated = NULL; /* groups */
@@ -902,9 +891,13 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 	for (int i = 0; i < count; i++)
 		(void) remote_place(calls[i].group);
 	call_places(service, calls, count);
+	/*
+	 * All requests of a branch are repeated together. A reply may name a cursor in its branch, and
+	 * the first request may take a snapshot for all, which would now be a newer one.
+	 */
 	for (int i = 0; i < count; i++)
 		for (int j = 0; calls[i].reply == NULL && j < count; j++)
-			if (move_together(calls[i].group, calls[j].group))
+			if (place_of(calls[i].group)->branch == place_of(calls[j].group)->branch)
 				calls[j].reply = NULL;
 	for (int i = 0; i < count; i++)
 	{
