@@ -402,14 +402,13 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             fails("55000", session.execute, "SELECT FROM paged WHERE " + batch)
         tid = session.value("SELECT ctid FROM paged WHERE id = 1")
         equal(session.value(f"SELECT id FROM paged WHERE ctid = '{tid}'"), "1")
-        # The session's own size lasts for one loop, whatever other sessions measure.
+        # The session's own size counts until the role gets a smaller one.
         for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
             pages = session.value(own)
-            session.execute(BATCH % (0, 1))
+            equal(count_by_pages(session, pages), 40)
             c.execute(1, SIZE)
-            equal(sum(len(session.execute(BATCH % (page, page + 1)))
-                      for page in range(1, int(pages))), 40)
-            fails("55000", session.execute, BATCH % (0, 1))
+            for page in int(pages), 0:
+                fails("55000", session.execute, BATCH % (page, page + 1))
         c.execute(2, RESET)
         c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
         equal(count_by_pages(session, pages), 40)

@@ -45,6 +45,7 @@ typedef struct Batch
 	uint64 measured_us; /* by this session, or by nodedb.reset_ctids() */
 	uint64 relpages_set_us;
 	uint64 relpages_read_us;
+	bool continues_own_loop; /* invariant 3 */
 } Batch;
 
 /* A node's count, which it gave at some time between two readings of this node's clock. */
@@ -148,7 +149,7 @@ static bool covers_copy(const Batch *batch, const Count *count, uint64 pages)
 	return true;
 }
 
-static Batch describe_batch(Oid relid, uint32 role)
+static Batch describe_batch(Oid relid, uint32 role, BlockNumber bound)
 {
 	Batch batch = {relid, size_notes_table_key(relid), role};
 	const OwnLoop *loop = find_own_loop(relid);
@@ -162,6 +163,7 @@ static Batch describe_batch(Oid relid, uint32 role)
 	batch.relpages_set_us =
 		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
 	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
+	batch.continues_own_loop = continues_loop(loop, bound);
 	return batch;
 }
 
@@ -202,7 +204,7 @@ static bool may_use_unknown_count(const Batch *batch, const Count *count)
 	bool is_before_table =
 		created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us;
 
-	return !is_before_table && !is_replaced(batch, count) &&
+	return !batch->continues_own_loop && !is_before_table && !is_replaced(batch, count) &&
 		   !is_after(role_us, count->latest_us + OLD_COUNT_US);
 }
 
@@ -258,7 +260,9 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 	if (absent.latest_us != 0 || mailbox_call(call, false, &reply) != NULL ||
 		nd_reader_left(&reply) != REPLY_BYTES)
 	{
-		if (absent.latest_us == 0 || may_use_unknown_count(batch, &absent))
+		if (absent.latest_us == 0)
+			absent.latest_us = (int64) monotonic_us();
+		if (may_use_unknown_count(batch, &absent))
 			refuse_batch(batch, psprintf("Node %u does not answer, and your role may have read the "
 										 "table's size there.",
 										 node));
@@ -318,9 +322,8 @@ void tid_pages_check(const List *relids, const List *tids)
 		OwnLoop *loop = find_own_loop(lfirst_oid(cell));
 		uint32 roles[2];
 
-		if (!continues_loop(loop, bound))
-			for (int i = find_role_keys(roles); i-- > 0;)
-				check_batch(describe_batch(lfirst_oid(cell), roles[i]));
+		for (int i = find_role_keys(roles); i-- > 0;)
+			check_batch(describe_batch(lfirst_oid(cell), roles[i], bound));
 		if (loop != NULL)
 		{
 			loop->bound = bound;

@@ -11,8 +11,8 @@
  *    have a different purpose. A session acts for its session user and for the role that it has set.
  * 2. A count that once covered this copy stays sufficient, because later pages have only row versions
  *    that a loop on one server would miss too.
- * 3. A session that has measured the table itself asks the nodes only at its loop's first batch. A
- *    loop ends when its bound stops growing or it pauses. A pool may have passed the session on.
+ * 3. Another node's failure does not end a running loop whose session has measured the table. A loop
+ *    ends when its bound stops growing or it pauses. A pool may then have passed the session on.
  * 4. A node that does not answer, or that may have given a count that it cannot name, counts as having
  *    given too small a count when it failed. Any session's count from an hour later replaces that,
  *    or else one restart would stop all tools that measure and loop on different connections.
