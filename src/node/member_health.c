@@ -55,6 +55,25 @@ uint32_t node_leads(const Node *n)
 	return leads;
 }
 
+/* Returns the number of links that are not flawless. */
+static uint32_t rate_links(Node *n, uint64_t now_ms)
+{
+	const TransportOps *ops = n->transport->ops;
+	uint32_t flawed_count = 0;
+
+	for (NodePeer *p = n->peers; p < n->peers + n->n_peers; p++)
+	{
+		TransportTraffic traffic;
+
+		if (!node__connected(n, p->node))
+			p->health.link = (LinkQuality){0};
+		else if (ops->traffic != NULL && ops->traffic(n->transport, p->node, &traffic))
+			link_quality_step(&p->health.link, &traffic, now_ms);
+		flawed_count += !link_quality_is_flawless(&p->health.link, now_ms);
+	}
+	return flawed_count;
+}
+
 void node_tell_health(Node *n, const WireHealth *own)
 {
 	n->health.reached_before = n->health.reached;
@@ -65,6 +84,8 @@ void node_tell_health(Node *n, const WireHealth *own)
 void node_repeat_health(Node *n, const WireHealth *own)
 {
 	WireHealth h = *own;
+	uint64_t now_ms = n->tick * n->config.tick_ms;
+	uint32_t flawed_count;
 
 	n->health.reason = member_health_reported_reason(own);
 	n->health.catch_up_ms = own->catch_up_ms;
@@ -72,6 +93,7 @@ void node_repeat_health(Node *n, const WireHealth *own)
 		return;
 	h.reached = node_stored_position(n);
 	h.leads = node_leads(n);
+	flawed_count = rate_links(n, now_ms);
 	for (uint32_t i = 0; i < n->n_peers; i++)
 	{
 		const PeerHealth *p = &n->peers[i].health;
@@ -80,6 +102,8 @@ void node_repeat_health(Node *n, const WireHealth *own)
 			continue;
 		h.echoed = p->known ? p->said.sent : 0;
 		h.held = p->known && h.sent > p->heard_us ? h.sent - p->heard_us : 0;
+		h.link_is_poor = p->link.is_poor;
+		h.flawed_links = flawed_count - !link_quality_is_flawless(&p->link, now_ms);
 		node__put_item(n, n->peers[i].node, item_health, &h);
 	}
 }
@@ -194,6 +218,7 @@ bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 						  .clock_us = p->health.clock_us,
 						  .lost = p->health.lost,
 						  .flaps = is_flapping(n, &p->health)};
+	out->link_is_poor = p->health.link.is_poor || (p->health.known && p->health.said.link_is_poor);
 	out->silent = node__connected(n, member) &&
 				  is_silent(n, p, SILENCES_UNRESPONSIVE * silence_limit_ticks(n));
 	return true;

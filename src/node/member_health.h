@@ -5,6 +5,7 @@
 #ifndef ND_MEMBER_HEALTH_H
 #define ND_MEMBER_HEALTH_H
 
+#include "link_quality.h"
 #include "node.h"
 #include "serving_reason.h"
 
@@ -17,11 +18,12 @@ typedef struct MemberHealth
 	uint32_t lost;		 /* connections lost since this node started */
 	bool flaps;			 /* three connections were lost in the last five minutes */
 	bool silent;		 /* it is connected, but has sent nothing for several seconds */
+	bool link_is_poor;	 /* in either direction */
 } MemberHealth;
 
 /*
  * Send a health report to all connected members. The host calls this about once per second and
- * fills in all fields except echoed, held, reached and leads.
+ * fills in all fields except echoed, held, reached, leads and those about links.
  */
 void node_tell_health(Node *n, const WireHealth *own);
 /*
@@ -77,6 +79,7 @@ typedef struct PeerHealth
 	int64_t clock_us;
 	uint32_t lost;
 	uint64_t lost_ticks[HEALTH_LOSSES]; /* ring buffer of the latest losses */
+	LinkQuality link;
 } PeerHealth;
 
 typedef struct OwnHealth

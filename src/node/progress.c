@@ -10,8 +10,9 @@
 #define SLOWER_TIMES 10
 #define BACKLOG_TIMES 3 /* a backlog of so many times the applied commits is no progress */
 #define FLUSH_RECENT_MS 1000
-#define STRUGGLE_MS 500	 /* a wait of this length postpones the return to service */
-#define RELAPSE_MS 60000 /* a trouble within this time of the last one doubles the hold */
+#define POOR_LINKS_RECENT_MS 3000 /* loss is random, so a poor link may seem good for a while */
+#define STRUGGLE_MS 500			  /* a wait of this length postpones the return to service */
+#define RELAPSE_MS 60000		  /* a trouble within this time of the last one doubles the hold */
 
 static uint64_t min_ms(uint64_t a, uint64_t b)
 {
@@ -29,6 +30,8 @@ static bool is_ahead(const ProgressSample *s, const ProgressPeer *peer, Trouble 
 	{
 		case TROUBLE_SLOW_LOG:
 			return is_current(peer) && (uint64_t) peer->flush_us * SLOWER_TIMES <= s->slow_flush_us;
+		case TROUBLE_LINKS:
+			return peer->was_healthy && 2 * peer->flawed_link_count + 1 < s->peer_count;
 		case TROUBLE_RECEIVE:
 			return is_current(peer) && peer->stored > s->stored;
 		case TROUBLE_UNREACHED:
@@ -64,6 +67,15 @@ static bool lacks_entries(const ProgressSample *s)
 		if (peer->healthy && peer->stored > s->stored)
 			return true;
 	return false;
+}
+
+static bool most_links_are_poor(const ProgressSample *s)
+{
+	uint32_t count = 0;
+
+	for (const ProgressPeer *peer = s->peers; peer < s->peers + s->peer_count; peer++)
+		count += peer->link_is_poor;
+	return 2 * count > s->peer_count;
 }
 
 static bool any_peer_is_ready(const ProgressSample *s)
@@ -133,9 +145,15 @@ static void measure_waits(Progress *p, const ProgressSample *s)
 	if (s->flushing || s->flush_count != p->flush_count)
 		p->flushed_ms = s->now_ms;
 	p->flush_count = s->flush_count;
+	if (most_links_are_poor(s))
+		p->poor_links_ms = s->now_ms;
 	measure_wait(p, s, TROUBLE_FLUSH, s->flushing, s->flush_count);
 	measure_wait(p, s, TROUBLE_SLOW_LOG,
 				 s->slow_flush_us > 0 && s->now_ms < p->flushed_ms + FLUSH_RECENT_MS, 0);
+	measure_wait(p, s, TROUBLE_LINKS,
+				 most_links_are_poor(s) || (p->trouble == TROUBLE_LINKS &&
+											s->now_ms < p->poor_links_ms + POOR_LINKS_RECENT_MS),
+				 0);
 	measure_wait(p, s, TROUBLE_RECEIVE, lacks_entries(s), s->stored);
 	measure_wait(p, s, TROUBLE_APPLY, s->applying, s->applied);
 	measure_wait(p, s, TROUBLE_SLOW_APPLY, s->applying, slow_apply_position(p, s));
@@ -156,7 +174,7 @@ static bool is_outpaced(const Progress *p, const ProgressSample *s, Trouble trou
 /* Such a node cannot serve, so one peer that can is reason enough to send the clients there. */
 static bool is_stalled(const Progress *p, const ProgressSample *s, Trouble trouble)
 {
-	if (trouble == TROUBLE_SLOW_LOG || trouble == TROUBLE_SLOW_APPLY ||
+	if (trouble == TROUBLE_SLOW_LOG || trouble == TROUBLE_LINKS || trouble == TROUBLE_SLOW_APPLY ||
 		trouble == TROUBLE_UNREACHED || !any_peer_is_ready(s))
 		return false;
 	return exceeds(&p->waits[trouble].one, PROGRESS_STALLED_MS) ||

@@ -25,6 +25,7 @@ typedef enum Trouble
 	TROUBLE_NONE = 0,
 	TROUBLE_FLUSH,		/* a flush of the log does not finish */
 	TROUBLE_SLOW_LOG,	/* flushes finish, but take long */
+	TROUBLE_LINKS,		/* most links lose or delay packets */
 	TROUBLE_RECEIVE,	/* a peer has committed entries that this node does not get */
 	TROUBLE_APPLY,		/* the oldest committed entry does not get applied */
 	TROUBLE_SLOW_APPLY, /* entries get applied, but only a small part of those that wait */
@@ -41,6 +42,11 @@ typedef struct ProgressPeer
 	uint32_t flush_us;
 	uint64_t stored;
 	uint32_t unreached_group_count;
+
+	/* Poor links delay reports and hold up the peers, so these do not depend on `healthy`. */
+	bool link_is_poor;			/* the link between the peer and this node */
+	bool was_healthy;			/* in the last few seconds */
+	uint32_t flawed_link_count; /* of its other links, at that time */
 } ProgressPeer;
 
 typedef struct ProgressSample
@@ -86,7 +92,8 @@ typedef struct Progress
 	uint64_t sampled_ms;
 	uint64_t flush_count;
 	uint64_t flushed_ms;
-	uint64_t troubled_ms; /* the last sign of trouble while the node was sick */
+	uint64_t poor_links_ms; /* when most links were last poor */
+	uint64_t troubled_ms;	/* the last sign of trouble while the node was sick */
 	uint64_t hold_ms;
 } Progress;
 

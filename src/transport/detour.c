@@ -331,6 +331,11 @@ static void detour_link(Transport *t, NdNodeId id, TransportLink *out)
 	out->via = detour_via(t, id);
 }
 
+static bool detour_traffic(Transport *t, NdNodeId id, TransportTraffic *out)
+{
+	return links_of(t)->ops->traffic != NULL && links_of(t)->ops->traffic(links_of(t), id, out);
+}
+
 static void detour_destroy(Transport *t)
 {
 	Detour *d = (Detour *) t;
@@ -371,6 +376,7 @@ static const TransportOps detour_ops = {
 	.destroy = detour_destroy,
 	.set_trust = detour_set_trust,
 	.link = detour_link,
+	.traffic = detour_traffic,
 	.via = detour_via,
 };
 

@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <linux/sockios.h>
+#include <linux/tcp.h>
 #include <poll.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -352,6 +353,24 @@ static void tcp_link(Transport *t, NdNodeId id, TransportLink *out)
 			 peer != NULL && out->protection == TRANSPORT_NOT_CONNECTED ? peer->problem : "");
 }
 
+static bool tcp_traffic(Transport *t, NdNodeId id, TransportTraffic *out)
+{
+	const Peer *peer = tcp__peer_find((Tcp *) t, id);
+	struct tcp_info info;
+	socklen_t len = sizeof info;
+
+	if (peer == NULL || peer->active == NULL ||
+		getsockopt(peer->active->watch.fd, IPPROTO_TCP, TCP_INFO, &info, &len) != 0 ||
+		len < offsetof(struct tcp_info, tcpi_dsack_dups) + sizeof info.tcpi_dsack_dups)
+		return false;
+	*out = (TransportTraffic){.sent_count = info.tcpi_data_segs_out,
+							  .lost_count = info.tcpi_total_retrans - info.tcpi_dsack_dups,
+							  .acknowledged_bytes = info.tcpi_bytes_acked,
+							  .round_trip_us = info.tcpi_rtt,
+							  .round_trip_us_min = info.tcpi_min_rtt};
+	return true;
+}
+
 /* ---- create and destroy ---- */
 
 static void release(Tcp *tcp)
@@ -446,6 +465,7 @@ static const TransportOps tcp_ops = {
 	.destroy = tcp_destroy,
 	.set_trust = tcp_set_trust,
 	.link = tcp_link,
+	.traffic = tcp_traffic,
 };
 
 /* Replace *text with a copy, unless it is NULL. Returns false if memory runs out. */

@@ -69,6 +69,16 @@ typedef struct TransportLink
 	char		problem[TRANSPORT_PROBLEM_BYTES];	/* why the last attempt failed or was refused; empty while connected */
 } TransportLink;
 
+/* The kernel's figures for what this node has sent on a link's current connection. The counts wrap around. */
+typedef struct TransportTraffic
+{
+	uint32_t	sent_count;		/* packets with data */
+	uint32_t	lost_count;		/* retransmitted packets, except those that arrived twice */
+	uint64_t	acknowledged_bytes;
+	uint32_t	round_trip_us;	/* smoothed */
+	uint32_t	round_trip_us_min;	/* of the last few minutes */
+} TransportTraffic;
+
 typedef struct TransportCallbacks
 {
 	void		(*frame)(void *ctx, NdNodeId from, const uint8_t *data, size_t len);
@@ -123,6 +133,7 @@ typedef struct TransportOps
 	/* The following are NULL in all transports but TCP. */
 	void		(*set_trust)(Transport *t, const TransportTrust *trust);	/* copies; cheap if nothing has changed */
 	void		(*link)(Transport *t, NdNodeId peer, TransportLink *out);
+	bool		(*traffic)(Transport *t, NdNodeId peer, TransportTraffic *out);	/* false: no link, or no figures */
 	NdNodeId	(*via)(Transport *t, NdNodeId peer);	/* TransportLink.via; NULL in all transports but detour.c */
 } TransportOps;
 

@@ -195,6 +195,50 @@ static void a_node_returns_only_without_a_backlog(void **state)
 	assert_int_equal(ms_until(false), PROGRESS_HOLD_MS);
 }
 
+static void set_links(uint32_t poor_count, uint32_t flawed_link_count)
+{
+	for (uint32_t i = 0; i < 4; i++)
+	{
+		peers[i].link_is_poor = i < poor_count;
+		peers[i].was_healthy = true;
+		peers[i].flawed_link_count = flawed_link_count;
+	}
+}
+
+static void poor_links_count_despite_late_reports_and_lucky_seconds(void **state)
+{
+	(void) state;
+	set_links(2, 0);
+	peers[0].healthy = peers[1].healthy = false;
+	expect_sickness(TROUBLE_LINKS);
+	set_links(1, 0);
+	assert_int_equal(ms_until(false), 3000);
+	assert_int_equal(ms_until(true), NEVER);
+}
+
+static void poor_links_count_only_if_the_peers_have_better_ones(void **state)
+{
+	set_links(2, 1);
+	assert_int_equal(ms_until(true), NEVER);
+	begin(state);
+	set_links(2, 0);
+	peers[0].was_healthy = false;
+	assert_int_equal(ms_until(true), NEVER);
+	begin(state);
+	set_links(1, 0);
+	sample.peer_count = 1;
+	assert_int_equal(ms_until(true), NEVER);
+	begin(state);
+	set_links(3, 2);
+	sample.peer_count = 4;
+	assert_int_equal(ms_until(true), NEVER);
+	begin(state);
+	set_links(3, 1);
+	sample.peer_count = 4;
+	peers[3].was_healthy = false;
+	expect_sickness(TROUBLE_LINKS);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -208,6 +252,8 @@ int main(void)
 		TEST(a_slow_node_returns_when_it_is_needed),
 		TEST(each_relapse_doubles_the_time_out_of_service),
 		TEST(a_node_returns_only_without_a_backlog),
+		TEST(poor_links_count_despite_late_reports_and_lucky_seconds),
+		TEST(poor_links_count_only_if_the_peers_have_better_ones),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

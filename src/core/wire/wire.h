@@ -248,6 +248,8 @@ typedef struct WireHealth
 	bool		disk_full;		/* it has only its reserve of disk space left */
 	bool		frees_space;	/* it runs a command such as DROP TABLE, for which a log may use its reserve */
 	bool		connections_full;	/* it has no free connection slots for ordinary roles */
+	bool		link_is_poor;	/* its link to the receiver (node/link_quality.h) */
+	uint32_t	flawed_links;	/* its links to the other members that are not flawless */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

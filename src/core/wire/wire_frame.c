@@ -285,6 +285,8 @@ void wire_put_health(NdBuf *buf, const WireHealth *h)
 	msg.disk_full = h->disk_full;
 	msg.frees_space = h->frees_space;
 	msg.connections_full = h->connections_full;
+	msg.link_is_poor = h->link_is_poor;
+	msg.flawed_links = h->flawed_links;
 	frame.n_health = 1;
 	frame.health = &msgs;
 	wire__pack(buf, &frame.base);
@@ -447,7 +449,8 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 		const Nodedb__Health *h = f->health[i];
 
 		sink->health(sink->ctx, &(WireHealth) {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
-			h->applied, h->catch_up_ms, h->unreached_groups, h->disk_full != 0, h->frees_space != 0, h->connections_full != 0});
+			h->applied, h->catch_up_ms, h->unreached_groups, h->disk_full != 0, h->frees_space != 0, h->connections_full != 0,
+			h->link_is_poor != 0, h->flawed_links});
 	}
 }
 

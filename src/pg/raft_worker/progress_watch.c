@@ -12,7 +12,8 @@
 #include "state/replica/routes.h"
 #include "stop_event_state.h"
 
-#define RECENT_MS 700 /* a member reports about every 200 ms */
+#define RECENT_MS 700  /* a member reports about every 200 ms */
+#define LATELY_MS 3000 /* a lossy link can delay reports for that long */
 
 static Progress progress;
 
@@ -29,6 +30,29 @@ static bool report_is_recent(uint32 index, uint64 now_ms)
 	/* An older version does not report its progress. */
 	return nodedb_shared->member_connected[index] && health->known && health->said.serving != 0 &&
 		   now_ms < seen_ms[index] + RECENT_MS;
+}
+
+/* A peer that runs 0.6 does not rate its links, and they would seem flawless. */
+static void describe_links(ProgressPeer *peer, uint32 index, uint64 now_ms)
+{
+	static struct
+	{
+		NdNodeId node;
+		uint64 until_ms;
+		uint32 flawed_link_count;
+	} lately[RAFT_MEMBERS_MAX];
+	const MemberHealth *health = &nodedb_shared->member_health[index].seen;
+	NdNodeId node = nodedb_shared->members[index].node;
+
+	if (peer->healthy && cluster_runs_0_7())
+	{
+		lately[index].node = node;
+		lately[index].until_ms = now_ms + LATELY_MS;
+		lately[index].flawed_link_count = health->said.flawed_links;
+	}
+	peer->link_is_poor = health->link_is_poor;
+	peer->was_healthy = lately[index].node == node && now_ms < lately[index].until_ms;
+	peer->flawed_link_count = lately[index].flawed_link_count;
 }
 
 static uint32 list_peers(ProgressPeer *peers, uint64 now_ms)
@@ -50,6 +74,7 @@ static uint32 list_peers(ProgressPeer *peers, uint64 now_ms)
 										.flush_us = health->said.disk_us,
 										.stored = health->said.reached,
 										.unreached_group_count = health->said.unreached_groups};
+		describe_links(&peers[count - 1], i, now_ms);
 	}
 	return count;
 }
