@@ -68,7 +68,8 @@ CREATE FUNCTION reset_ctids(table_name regclass) RETURNS void
 COMMENT ON FUNCTION reset_ctids IS
 	'Declares that no client will use a ctid, or continue a batch by page range, that it got from '
 	'the table before now. The next node on which a client uses the table''s ctids then accepts '
-	'them across transactions. You must own the table. A rollback does not undo the call.';
+	'them across transactions. Call it on the node that refuses a page range. '
+	'You must own the table. A rollback does not undo the call.';
 
 -- ---- the end: this stays after everything that creates tables ----
 
