@@ -145,7 +145,8 @@ static void no_destroy(Transport *t)
 	(void) t;					/* part of its host */
 }
 
-static const TransportOps sim_transport_ops = {set_peer, remove_peer, send_frame, connected, request, answer, no_fd, no_poll, no_destroy, NULL, NULL, NULL};
+static const TransportOps sim_transport_ops = {.set_peer = set_peer, .remove_peer = remove_peer, .send = send_frame, .connected = connected,
+	.request = request, .answer = answer, .fd = no_fd, .poll = no_poll, .destroy = no_destroy};
 
 void net_init_transport(Host *h)
 {
