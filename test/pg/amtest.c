@@ -14,10 +14,12 @@
 #include "operate/compare/compare.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
+#include "state/member/disk_space.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/index_digest.h"
 #include "ddl/index_outdated.h"
+#include "ddl/index_unshared.h"
 #include "ddl/truncate.h"
 #include "ddl/trust_checks.h"
 #include "executor/spi.h"
@@ -550,6 +552,14 @@ Datum amtest_lock(PG_FUNCTION_ARGS)
 {
 	writeset_relation_lock(PG_GETARG_OID(0), PG_GETARG_INT32(1));
 	PG_RETURN_VOID();
+}
+
+void disk_space_check_write(Relation rel)
+{
+}
+
+void index_unshared_note_build(Relation index)
+{
 }
 
 void _PG_init(void)
