@@ -20,7 +20,8 @@ _WITHOUT_TABLES = ("not_a_member", "removed", "witness")
 _SETTINGS = ("nodedb.read_consistency=local timezone=UTC datestyle=ISO intervalstyle=postgres"
              " extra_float_digits=3 bytea_output=hex search_path=public statement_timeout=0"
              " lock_timeout=30s default_transaction_isolation=read\\\\ committed"
-             " max_parallel_workers_per_gather=0 jit=off pgaudit.log=none post_auth_delay=0")
+             " max_parallel_workers_per_gather=0 jit=off pgaudit.log=none post_auth_delay=0"
+             " role=none")
 _TABLES = """SELECT c.oid::regclass, pg_table_size(c.oid)
     FROM pg_class c JOIN pg_am a ON a.oid = relam
     WHERE amname = 'nodedb' AND relkind = 'r' AND relpersistence = 'p'
