@@ -443,7 +443,8 @@ void node__proposal_ticks(NodeGroup *g)
 			}
 		}
 	fail_chain(missed, ND_NOTLEADER);
-	fail_chain(late[0], leaderless ? ND_NOLEADER : full ? ND_FULL : ND_BUSY);
+	/* A leader without space answers WIRE_BUSY, so a follower judges by its own disk. */
+	fail_chain(late[0], leaderless ? ND_NOLEADER : store_full(n->store) ? ND_FULL : ND_BUSY);
 	fail_chain(late[1], leaderless ? ND_NOLEADER : full ? ND_FULL : ND_NOQUORUM);
 }
 
