@@ -8,6 +8,9 @@
  * 2. A forwarded packet counts only if its origin is one of this node's peers.
  * 3. A peer's incarnation never decreases. Only a link replaces an incarnation that is up, so a copy
  *    of a running node cannot take its place through a detour.
+ * 4. Sequence numbers belong to an instance. A node whose disk was rolled back starts again with the
+ *    same incarnation, and its first frames ask whether that has happened (node/disk_rollback.c).
+ *    Only a link replaces an instance, because a detour may deliver the earlier one's frames late.
  */
 #include "detour_internal.h"
 
@@ -52,7 +55,7 @@ void detour__connect(Detour *d, DetourPeer *peer, uint32_t incarnation, NdNodeId
 {
 	detour__disconnect(d, peer);
 	if (incarnation != peer->incarnation)
-		peer->expected = peer->returned_tick = 0;
+		peer->expected = peer->returned_tick = peer->instance = 0;
 	peer->incarnation = incarnation;
 	peer->is_up = peer->expects_gap = true;
 	peer->is_legacy = false;
@@ -102,14 +105,33 @@ static void forward_packet(Detour *d, const DetourPeer *neighbor, const DetourPa
 
 /* ---- the lower transport's callbacks ---- */
 
+static bool is_other_instance(const DetourPeer *peer, const DetourPacket *packet)
+{
+	return packet->origin_incarnation == peer->incarnation && peer->instance != 0 &&
+		   packet->origin_instance != peer->instance;
+}
+
+/* Invariant 4. The new instance has ignored the frames that were sent to its predecessor. */
+static void replace_instance(Detour *d, DetourPeer *peer, uint32_t instance)
+{
+	if (peer->is_up && !peer->expects_gap)
+		detour__connect(d, peer, peer->incarnation, DIRECT);
+	peer->instance = instance;
+	peer->expected = 0;
+	detour__retransmit(d, peer);
+}
+
 static void take_packet(Detour *d, DetourPeer *peer, const DetourPacket *packet, NdNodeId via,
 						const uint8_t *data, size_t len)
 {
 	bool is_stream = packet->kind == DETOUR_DATA || packet->kind == DETOUR_ACK;
 
 	if (packet->origin_incarnation < peer->incarnation ||
-		(packet->origin_incarnation > peer->incarnation && peer->is_up))
+		(packet->origin_incarnation > peer->incarnation && peer->is_up) ||
+		(is_other_instance(peer, packet) && via != DIRECT))
 		return;
+	if (is_other_instance(peer, packet))
+		replace_instance(d, peer, packet->origin_instance);
 	if (packet->kind == DETOUR_PROBE)
 		detour__take_probe(d, peer, packet, via);
 	if (packet->target_incarnation != d->incarnation ||
@@ -117,8 +139,13 @@ static void take_packet(Detour *d, DetourPeer *peer, const DetourPacket *packet,
 		return;
 	if (is_stream && !peer->is_up)
 		detour__connect(d, peer, packet->origin_incarnation, via);
+	if (packet->origin_incarnation == peer->incarnation)
+		peer->instance = packet->origin_instance;
 	peer->heard_tick = d->tick;
-	detour__take_ack(d, peer, packet->expected, via);
+	if (is_stream && packet->target_instance != 0 && packet->target_instance != d->config.instance)
+		return;
+	if (packet->target_instance == d->config.instance)
+		detour__take_ack(d, peer, packet->expected, via);
 	if (is_stream)
 		peer->heard_via = via;
 	else

@@ -20,6 +20,8 @@ typedef struct DetourConfig
 	/* Creates the transport that has the links, such as transport_tcp_create(). */
 	NdStatus (*create_links)(const TransportConfig *config, const TransportCallbacks *callbacks,
 							 Transport **out, char *error, size_t error_len);
+	/* Random and not 0. A node whose disk was rolled back repeats an incarnation, but not this. */
+	uint32_t instance;
 } DetourConfig;
 
 /* Returns ND_NOMEM, or the result of create_links(). destroy() destroys both transports. */

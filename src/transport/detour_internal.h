@@ -38,6 +38,7 @@ typedef struct DetourPeer
 	struct DetourPeer *next;
 	NdNodeId id;
 	uint32_t incarnation; /* the highest one that was up */
+	uint32_t instance;	  /* of that incarnation (detour.h); 0: not known yet */
 	bool is_wanted;		  /* set_peer() without remove_peer() */
 	bool is_up;
 	bool is_legacy; /* it sends no headers, and never acknowledges */

@@ -9,7 +9,7 @@
 #define TAG_BYTES 2
 #define PREFIX_BYTES (TAG_BYTES + 1)
 
-_Static_assert(PREFIX_BYTES + 5 * 5 + 3 * 10 <= DETOUR_HEADER_BYTES_MAX, "five u32 and three u64");
+_Static_assert(PREFIX_BYTES + 7 * 5 + 3 * 10 <= DETOUR_HEADER_BYTES_MAX, "seven u32 and three u64");
 
 static uint8_t *put_varint(uint8_t *at, uint64_t value)
 {
@@ -33,6 +33,8 @@ uint8_t *detour_packet_write(const DetourPacket *packet, uint8_t *end)
 	at = put_varint(at, packet->expected);
 	at = put_varint(at, packet->sequence);
 	at = put_varint(at, packet->sequence - packet->oldest);
+	at = put_varint(at, packet->origin_instance);
+	at = put_varint(at, packet->target_instance);
 	len = (size_t) (at - header);
 	header[TAG_BYTES] = (uint8_t) (len - PREFIX_BYTES);
 	return memcpy(end - len, header, len);
@@ -69,5 +71,7 @@ size_t detour_packet_read(const uint8_t *data, size_t len, DetourPacket *packet)
 	packet->sequence = nd_read_varint(&r);
 	retained = nd_read_varint(&r);
 	packet->oldest = packet->sequence - retained;
+	packet->origin_instance = read_u32(&r);
+	packet->target_instance = read_u32(&r);
 	return r.failed || retained > packet->sequence ? 0 : PREFIX_BYTES + (size_t) data[TAG_BYTES];
 }

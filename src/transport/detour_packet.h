@@ -10,7 +10,7 @@
 
 #include "../core/base/base.h"
 
-#define DETOUR_HEADER_BYTES_MAX 64
+#define DETOUR_HEADER_BYTES_MAX 72
 
 /* These numbers are on the wire. */
 typedef enum DetourKind
@@ -32,6 +32,8 @@ typedef struct DetourPacket
 	uint64_t expected; /* the origin has received all of the target's frames below this number */
 	uint64_t sequence; /* DETOUR_DATA: the number of this frame */
 	uint64_t oldest;   /* DETOUR_DATA: the origin will never send a frame below this number again */
+	uint32_t origin_instance;
+	uint32_t target_instance; /* 0 if the origin does not know it yet */
 } DetourPacket;
 
 /* Write the header so that it ends at `end`, and return its start. */

@@ -30,7 +30,9 @@ DetourPacket detour__packet_for(const Detour *d, const DetourPeer *peer, DetourK
 						  .target = peer->id,
 						  .origin_incarnation = d->incarnation,
 						  .target_incarnation = peer->incarnation,
-						  .expected = peer->expected};
+						  .expected = peer->expected,
+						  .origin_instance = d->config.instance,
+						  .target_instance = peer->instance};
 }
 
 /* ---- sending ---- */

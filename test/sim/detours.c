@@ -106,7 +106,8 @@ uint32_t detours_silence_ticks(const Sim *s)
 Transport *detours_host_started(Host *h)
 {
 	const Sim *s = h->sim;
-	DetourConfig detour = {s->o.node.election_ticks / 2, detours_silence_ticks(s), create_links};
+	DetourConfig detour = {s->o.node.election_ticks / 2, detours_silence_ticks(s), create_links,
+						   (uint32_t) s->now + 1};
 	HostConfig config = {{.self = h->id, .incarnation = h->incarnation}, h};
 	char error[64];
 

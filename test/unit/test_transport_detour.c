@@ -51,6 +51,7 @@ typedef struct TestNode
 	Transport *t;
 	NdNodeId id;
 	uint32_t incarnation;
+	uint32_t instance;
 	bool is_paused;
 	bool is_up[NODES + 1];
 	unsigned downs[NODES + 1];
@@ -248,14 +249,15 @@ static bool is_delivered(NdNodeId a, NdNodeId b)
 
 static void start_node(NdNodeId id, uint32_t incarnation)
 {
-	DetourConfig detour = {STALL, SILENCE, create_links};
+	static uint32_t instances = 0;
+	DetourConfig detour = {STALL, SILENCE, create_links, ++instances};
 	TransportConfig config = {
 		.self = id, .incarnation = incarnation, .send_queue_bytes_max = RETAINED_BYTES};
 	TransportCallbacks callbacks = {
 		.frame = on_frame, .peer_up = on_peer_up, .peer_down = on_peer_down, .ctx = &nodes[id]};
 	char error[64];
 
-	nodes[id] = (TestNode){.id = id, .incarnation = incarnation};
+	nodes[id] = (TestNode){.id = id, .incarnation = incarnation, .instance = instances};
 	assert_int_equal(detour_create(&detour, &config, &callbacks, &nodes[id].t, error, sizeof error),
 					 ND_OK);
 	for (NdNodeId peer = 1; peer <= NODES; peer++)
@@ -413,6 +415,20 @@ static void restarted_node_waits_for_its_link_first(void **state)
 	assert_true(is_delivered(1, 2));
 }
 
+static void node_that_repeats_its_incarnation_loses_no_frame(void **state)
+{
+	uint32_t first = ways[3][1].sent + 1;
+
+	(void) state;
+	kill_node(3);
+	run_ticks(1);
+	start_node(3, 1);
+	set_link(1, 3, true);
+	ways[3][1].may_skip = false;
+	run_ticks(2);
+	assert_true(is_delivered(1, 3) && ways[3][1].received >= first);
+}
+
 static void flapping_link_is_used_ever_more_rarely(void **state)
 {
 	unsigned returns = 0;
@@ -480,10 +496,11 @@ static void inject_frame(NdNodeId from, NdNodeId to, NdNodeId origin, uint32_t o
 						 uint32_t target_incarnation)
 {
 	uint8_t room[DETOUR_HEADER_BYTES_MAX + sizeof(uint32_t)] = {0};
-	DetourPacket packet = {DETOUR_DATA,		   origin, 2,		origin_incarnation,
-						   target_incarnation, 0,	   1000000, 1000000};
+	DetourPacket packet = {
+		DETOUR_DATA, origin, 2, origin_incarnation, target_incarnation, 0, 1000000, 1000000, 0, 0};
 	uint8_t *start;
 
+	packet.origin_instance = origin <= NODES ? nodes[origin].instance : 0;
 	start = detour_packet_write(&packet, room + DETOUR_HEADER_BYTES_MAX);
 	arrive(from, to, start, (size_t) (room + sizeof room - start));
 	deliver_frames();
@@ -535,8 +552,8 @@ static void older_release_skips_the_header_and_then_gets_none(void **state)
 
 static void header_is_stable_and_checked(void **state)
 {
-	static const uint8_t golden[] = {0xa2, 0x06, 9, 1, 2, 3, 4, 5, 6, 0xac, 0x02, 100};
-	DetourPacket packet = {DETOUR_DATA, 2, 3, 4, 5, 6, 300, 200};
+	static const uint8_t golden[] = {0xa2, 0x06, 11, 1, 2, 3, 4, 5, 6, 0xac, 0x02, 100, 7, 8};
+	DetourPacket packet = {DETOUR_DATA, 2, 3, 4, 5, 6, 300, 200, 7, 8};
 	uint8_t room[DETOUR_HEADER_BYTES_MAX];
 
 	(void) state;
@@ -564,7 +581,8 @@ static void inject_random_fault(NdRandom *r)
 	if (kind == 0)
 	{
 		kill_node(a);
-		start_node(a, nodes[a].incarnation + 1);
+		/* A repeated incarnation needs a link, and nodes 1 and 2 end without theirs. */
+		start_node(a, nodes[a].incarnation + (a <= 2 || b > 2));
 	}
 	else if (kind < 4)
 		nodes[a].is_paused = kind == 1;
@@ -619,6 +637,7 @@ int main(void)
 		TEST(node_that_is_silent_on_a_detour_is_down),
 		TEST(another_node_replaces_a_paused_forwarder),
 		TEST(restarted_node_waits_for_its_link_first),
+		TEST(node_that_repeats_its_incarnation_loses_no_frame),
 		TEST(flapping_link_is_used_ever_more_rarely),
 		TEST(queues_are_bounded),
 		TEST(detour_needs_trust),

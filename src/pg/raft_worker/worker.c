@@ -52,6 +52,7 @@
 #include <unistd.h>
 
 #include "access/xlog.h"
+#include "common/pg_prng.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
@@ -174,6 +175,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	/* A detour should be in place before an election starts, and before the silent link is closed. */
 	detour.stall_ticks = Max(120, Min(nodedb_election_timeout / 2, (int) config.keepalive_ms)) / TICK_MS;
 	detour.silence_ticks = 2 * config.keepalive_ms / TICK_MS;
+	detour.instance = pg_prng_uint32(&pg_global_prng_state) | 1;
 	status = detour_create(&detour, &config, &callbacks, &t, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR,
