@@ -61,9 +61,10 @@ def is_shown(c):
 			connection.execute("RESET ROLE; SET ROLE reader")
 			rows = connection.execute("SELECT state, owned_since IS NULL, asked_at > 0, keys, relations::text, pid FROM nodedb.reservations")
 		equal(len(rows), 2)
-		equal(tuple(rows[0])[:5], ("owns", "f", "t", "6", "{public.t}"))
+		# The keys are for the cluster, the database (name, schema, objects), the role (name, rights) and the table.
+		equal(tuple(rows[0])[:5], ("owns", "f", "t", "7", "{public.t}"))
 		equal(rows[0][5], None)
-		equal(tuple(rows[1])[:5], ("waits", "t", "t", "6", "{public.t}"))
+		equal(tuple(rows[1])[:5], ("waits", "t", "t", "7", "{public.t}"))
 		equal(int(rows[1][5]), two.pid)
 		one.execute("ROLLBACK")
 		after(two)
