@@ -182,7 +182,9 @@ def no_workers(site: Site, node: int) -> Sick:
     """A parallel scan takes all free worker slots, and each worker sleeps on its first page."""
     def launched_workers() -> int:
         plan = probe.execute("EXPLAIN ANALYZE SELECT count(*) FROM pages")
-        return int(re.findall(r"Workers Launched: (\d+)", str(plan))[0])
+        launched = re.findall(r"Workers Launched: (\d+)", str(plan))
+        require(launched, "a parallel plan, not %s" % plan)
+        return int(launched[0])
 
     settings = ("SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;"
                 "SET max_parallel_workers = 1024; SET max_parallel_workers_per_gather = %d")
