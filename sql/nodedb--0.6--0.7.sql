@@ -63,12 +63,21 @@ COMMENT ON TABLE ctid_marks IS
 	'The nodes on which clients have used the ctids of each table (internal).';
 REVOKE ALL ON ctid_marks FROM PUBLIC;
 
+-- src/pg/session/page_marks.h
+CREATE TABLE page_marks (role_key int, node_id int, run bigint, timeline int NOT NULL,
+						 epoch bigint NOT NULL, PRIMARY KEY (role_key, node_id, run)) USING nodedb;
+COMMENT ON TABLE page_marks IS 'The nodes on which each role has read page counts (internal).';
+CREATE TABLE page_resets (table_key bigint PRIMARY KEY, epoch bigint NOT NULL,
+						  row_type oid NOT NULL, reset_at timestamptz NOT NULL) USING nodedb;
+COMMENT ON TABLE page_resets IS 'The latest call of reset_ctids() for each table (internal).';
+REVOKE ALL ON page_marks, page_resets FROM PUBLIC;
+
 CREATE FUNCTION reset_ctids(table_name regclass) RETURNS void
 	AS 'MODULE_PATHNAME', 'nodedb_reset_ctids' LANGUAGE C VOLATILE STRICT;
 COMMENT ON FUNCTION reset_ctids IS
-	'Declares that no client will use a ctid, or continue a batch by page range, that it got from '
-	'the table before now. The next node on which a client uses the table''s ctids then accepts '
-	'them across transactions. Call it on the node that refuses a page range. '
+	'Declares that no client will use a ctid or a page count that it got from the table before '
+	'now, on any node. The next node on which a client uses the table''s ctids then accepts them '
+	'across transactions. '
 	'You must own the table. A rollback does not undo the call.';
 
 -- ---- the end: this stays after everything that creates tables ----

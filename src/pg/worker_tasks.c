@@ -20,6 +20,7 @@
 #include "internal.h"
 #include "operate/repair/index_rebuild.h"
 #include "operate/repair/repair.h"
+#include "session/page_marks.h"
 #include "shards/online.h"
 #include "state/worker/background.h"
 
@@ -142,7 +143,8 @@ static bool run_task(void *task)
 
 bool worker_tasks_run(MemoryContext context)
 {
-	static WorkerTask tasks[] = {ddl_start_builder,
+	static WorkerTask tasks[] = {page_marks_write,
+								 ddl_start_builder,
 								 ddl_start_shard_builder,
 								 compare_start_if_needed,
 								 repair_start_if_needed,

@@ -1,6 +1,6 @@
 /*
  * worker_tasks.h: the tasks for which a database's lease worker starts other workers: index builds,
- * sharding, comparison, repair, index rebuilds and cluster-wide slots.
+ * sharding, comparison, repair, index rebuilds and cluster-wide slots. It writes page marks itself.
  */
 #ifndef NODEDB_WORKER_TASKS_H
 #define NODEDB_WORKER_TASKS_H

@@ -255,7 +255,7 @@ def any_node_removes_one_and_that_one_hears_of_it(c):
     for node in (1, 2):
         poll("node 3 is gone", lambda: c.value(node, names) == "node1,node2")
     error = fails("55000", c.execute, 1, "SELECT FROM measured WHERE ctid < '(1,0)'")
-    equal("no longer knows which sizes" in error.detail, True, error.detail)
+    equal("Node 3 does not answer" in error.detail, True, error.detail)
     c.execute(1, "DROP TABLE measured")
     c.start(3)
     says(c, 3, "REMOVED from its cluster")

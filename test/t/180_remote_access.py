@@ -477,6 +477,7 @@ def a_backfill_by_page_updates_every_row_or_fails(c):
             (coordinator(c), "filled", PAGE, "55000"), (coordinator(c), "refilled", PAGE, "0A000"),
             (coordinator(c), "refilled", pairs, "55000"), (replica(c), "refilled", PAGE, "0A000"),
             (replica(c), "refilled", pairs, None), (replica(c), "filled", PAGE, None)):
+        c.execute(node, "SELECT nodedb.reset_ctids($1)", table)
         for bound in BOUNDS:
             if "relpages" in bound:
                 c.execute(node, "ANALYZE " + table)

@@ -402,34 +402,41 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             fails("55000", session.execute, "SELECT FROM paged WHERE " + batch)
         tid = session.value("SELECT ctid FROM paged WHERE id = 1")
         equal(session.value(f"SELECT id FROM paged WHERE ctid = '{tid}'"), "1")
-        # The session's own size counts until the role gets a smaller one.
+        c.execute(3, RESET)
+        c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
         for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
             pages = session.value(own)
             equal(count_by_pages(session, pages), 40)
-            c.execute(1, SIZE)
-            for page in int(pages), 0:
-                fails("55000", session.execute, BATCH % (page, page + 1))
-        c.execute(2, RESET)
-        c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
-        equal(count_by_pages(session, pages), 40)
-        if c.value(HERE, SIZE) == pages:
+        if c.value(HERE, SIZE) == session.value(SIZE):
             equal(count_by_pages(session, pages), 40)
         else:
             fails("55000", session.execute, BATCH % (0, 1))
 
 
+def check_refused(c, cause):
+    error = fails("55000", c.execute, 2, BATCH % (0, 1))
+    equal(cause in error.detail, True, error.detail)
+
+
+def check_accepted(c):
+    equal(len(c.execute(2, BATCH % (0, 99))), 40)
+
+
 @test
-def only_the_sessions_own_later_size_replaces_a_smaller_one(c):
+def no_later_size_replaces_a_smaller_one(c):
     prepare(c)
     create_uneven_table(c)
-    with c.connect(2) as session, c.connect(2) as other, c.connect(1) as far:
-        session.execute(SIZE)
-        far.execute(SIZE)
-        fails("55000", session.execute, BATCH % (0, 1))
-        for unrelated in SIZE, "ANALYZE paged", RELPAGES:
-            other.execute(unrelated)
-            fails("55000", session.execute, BATCH % (0, 1))
-        equal(count_by_pages(session, session.value(SIZE)), 40)
+    with c.connect(2) as session, c.connect(1) as far:
+        pages = far.value(SIZE)
+        for progress in SIZE, "ANALYZE paged", RELPAGES:
+            session.execute(progress)
+            fails("55000", count_by_pages, session, pages)
+        # The copy on node 1 outgrows the one on node 2.
+        far.execute("BEGIN; INSERT INTO paged SELECT p.* FROM paged p, generate_series(1, 3);"
+                    " ROLLBACK")
+        equal(int(far.value(SIZE)) > int(session.value(SIZE)), True)
+        fails("55000", count_by_pages, session, pages)
+        create_uneven_table(c)
         far.execute(f"SET SESSION AUTHORIZATION pg_read_all_data; {SIZE}")
         session.execute("SET ROLE pg_read_all_data")
         fails("55000", session.execute, BATCH % (0, 1))
@@ -449,61 +456,139 @@ def a_sufficient_size_from_another_node_outlasts_growth(c):
 @test
 def relpages_from_another_node_is_refused(c):
     prepare(c)
-    for node, command in (1, "VACUUM paged"), (2, "ANALYZE paged"):
-        create_uneven_table(c)
-        c.execute(node, command)
-        poll("relpages", lambda: c.value(1, RELPAGES) != "0")
-        with c.connect(2) as session:
-            fails("55000", count_by_pages, session, c.value(1, RELPAGES))
-            session.execute("ANALYZE paged")
-            pages = session.value(RELPAGES)
-            equal(count_by_pages(session, pages), 40)
+    create_uneven_table(c)
+    c.execute(1, "ANALYZE paged; SELECT * FROM pg_class WHERE relname = 'item'")
+    check_accepted(c)
+    parallel = ("SET LOCAL parallel_setup_cost = 0; SET LOCAL min_parallel_table_scan_size = 0;"
+                " SET LOCAL parallel_tuple_cost = 0; SET LOCAL parallel_leader_participation = off;"
+                " SELECT relpages FROM pg_class WHERE relname || '' = 'paged'")
+    for read in RELPAGES, "SELECT to_json(c) FROM pg_class c", parallel:
+        c.execute(1, read)
+        check_refused(c, "relpages on node 1")
+        c.execute(2, RESET)
+    with c.connect(2) as session:
+        poll("the repeated ANALYZE", lambda: c.value(
+            2, "SELECT reltuples FROM pg_class WHERE relname = 'paged'") == "40")
+        equal(count_by_pages(session, session.value(RELPAGES)), 40)
 
 
-def check_refused(c, cause):
-    error = fails("55000", c.execute, 2, BATCH % (0, 1))
-    equal(cause in error.detail, True, error.detail)
+@test
+def relpages_that_another_node_left_stale_is_refused(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(2, RELPAGES)
+    check_accepted(c)
+    c.execute(1, "VACUUM paged")
+    c.execute(2, RELPAGES)
+    # Like autovacuum, this corrects the value without a client's ANALYZE or VACUUM.
+    c.execute(2, f"UPDATE pg_class SET relpages = ({SIZE}) WHERE relname = 'paged'")
+    check_refused(c, "VACUUM on node 1")
+    c.execute(2, "ANALYZE paged")
+    c.execute(2, RELPAGES)
+    check_refused(c, "VACUUM on node 1")
+    c.execute(2, RESET)
+    c.execute(2, RELPAGES)
+    check_accepted(c)
 
 
-def check_accepted(c):
-    equal(len(c.execute(2, BATCH % (0, 99))), 40)
+def count_as_pinned_tool(c):
+    with c.connect(2) as session:
+        session.execute("SET SESSION AUTHORIZATION pg_read_all_data")
+        pages = session.value(SIZE)
+    with c.connect(2) as session:
+        session.execute("SET SESSION AUTHORIZATION pg_read_all_data")
+        return count_by_pages(session, pages)
 
 
 @test
 def a_size_from_a_failed_node_is_refused(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(1, SIZE)
-    c.kill(1)
-    check_refused(c, "Node 1 does not answer")
-    c.start(1)
+    with c.connect(2) as running:
+        running.execute(SIZE)
+        running.execute(BATCH % (0, 1))
+        c.execute(1, SIZE)
+        c.kill(1)
+        try:
+            fails("55000", running.execute, BATCH % (1, 2))
+            equal(count_as_pinned_tool(c), 40)
+        finally:
+            c.start(1)
     c.wait_caught_up()
     check_refused(c, "Node 1 no longer knows")
     c.execute(2, RESET)
     check_accepted(c)
+    # A count after the reset is not void.
+    c.execute(1, SIZE)
+    check_refused(c, "on node 1, which gave")
     create_uneven_table(c)
     check_accepted(c)
 
 
 @long_test
-def only_a_loop_that_measured_here_outlasts_another_node(c):
+def only_a_reset_voids_the_sizes_of_a_failed_node(c):
     prepare(c)
     create_uneven_table(c)
-    with c.connect(2) as running, c.connect(2) as late:
-        running.execute(SIZE)
-        running.execute(BATCH % (0, 1))
-        late.execute(SIZE)
-        c.execute(1, SIZE)
-        c.kill(1)
-        equal(len(running.execute(BATCH % (1, 99))), 40)
-        fails("55000", late.execute, BATCH % (0, 99))
-        equal(poll("a loop that measures after the failure",
-                   lambda: count_by_pages(late, late.value(SIZE))), 40)
+    c.execute(1, SIZE)
+    c.kill(1)
+    try:
+        poll("the failure", lambda: c.value(
+            2, "SELECT connected FROM nodedb.nodes WHERE node_id = 1") == "f")
+        c.execute(2, SIZE)
         check_refused(c, "Node 1 does not answer")
+        c.execute(3, RESET)
+        check_accepted(c)
+    finally:
         c.start(1)
-        c.wait_caught_up()
-        equal(count_by_pages(late, late.value(SIZE)), 40)
-        check_refused(c, "Node 1 no longer knows")
+    c.wait_caught_up()
+    equal(count_as_pinned_tool(c), 40)
+    c.restart(2)
+    c.wait_caught_up()
+    check_accepted(c)
+    equal(count_as_pinned_tool(c), 40)
+    # The mark from before the reset does not cover this count.
+    c.execute(1, SIZE)
+    c.restart(1)
+    c.wait_caught_up()
+    c.execute(1, SIZE)
+    check_refused(c, "Node 1 no longer knows")
+
+
+@test
+def a_role_is_marked_once_and_also_later(c):
+    prepare(c)
+    create_uneven_table(c)
+    marks = "SELECT string_agg(epoch::text, ' ' ORDER BY epoch) FROM nodedb.page_marks"
+    c.execute(2, "SET TRANSACTION READ ONLY;" + SIZE)
+    before = c.value(2, marks)
+    c.execute(2, "SELECT pg_table_size(oid), * FROM pg_class WHERE relname IN ('item', 'paged')")
+    equal(c.value(2, marks), before)
+    with c.connect(1) as blocker:
+        blocker.execute("BEGIN; LOCK nodedb.page_marks IN SHARE MODE")
+        c.execute(1, SIZE)
+        equal(c.value(2, marks), before)
+        check_refused(c, "on node 1, which gave")
+    poll("the mark", lambda: c.value(2, marks) != before)
+
+
+@long_test
+def sizes_are_readable_without_a_majority(c):
+    prepare(c)
+    create_uneven_table(c)
+    marks = "SELECT max(epoch) FROM nodedb.page_marks WHERE node_id = 1"
+    before = c.value(1, marks)
+    with c.connect(1, consistency="local") as session:
+        for node in 2, 3:
+            c.stop(node)
+        try:
+            session.execute(f"SET statement_timeout = '10s'; {SIZE}; SELECT * FROM pg_class")
+        finally:
+            for node in 2, 3:
+                c.start(node)
+    poll("the mark", lambda: c.value(2, marks) != before)
+    c.restart(1)
+    c.wait_caught_up()
+    check_refused(c, "Node 1 no longer knows")
 
 
 @long_test
@@ -521,21 +606,6 @@ def a_displaced_size_is_refused(c):
                             " FROM pg_class WHERE relnamespace = 'flood'::regnamespace")
     check_refused(c, "Node 1 no longer knows")
     c.execute(2, RESET)
-    check_accepted(c)
-
-
-@test
-def relpages_that_another_node_left_stale_is_refused(c):
-    prepare(c)
-    create_uneven_table(c)
-    c.execute(2, RELPAGES)
-    check_accepted(c)
-    c.execute(1, "VACUUM paged")
-    c.execute(2, RELPAGES)
-    check_refused(c, "VACUUM on node 1")
-    c.execute(2, "ANALYZE paged")
-    check_refused(c, "VACUUM on node 1")
-    c.execute(2, RELPAGES)
     check_accepted(c)
 
 

@@ -18,7 +18,6 @@
 #include "node/change.h"
 #include "node/operate.h"
 #include "state/replica/replicas.h"
-#include "state/replica/size_notes.h"
 #include "state/member/serving.h"
 
 #include "miscadmin.h"
@@ -157,7 +156,6 @@ void health_members(void)
 			h->seen = (MemberHealth){.known = true, .said = own};
 			h->seen.said.leads = node_leads(rw.node);
 		}
-		size_notes_put_absence(node, !s->member_connected[i] || h->seen.silent);
 		h->may_stop = node_may_stop(rw.node, node, h->why);
 	}
 }

@@ -11,7 +11,6 @@
 
 #include "node/attributes.h"
 #include "placement.h"
-#include "state/replica/size_notes.h"
 
 #include "pgstat.h"
 
@@ -82,8 +81,6 @@ status_publish(void)
 		return;
 	n = node_members(rw.node, members, RAFT_MEMBERS_MAX);
 	LWLockAcquire(s->status_lock, LW_EXCLUSIVE);
-	if (n < s->n_members)
-		size_notes_forget();	/* the member's notes have left with it */
 	s->n_members = Min(n, RAFT_MEMBERS_MAX);
 	s->newest_member = node_newest_member(rw.node);
 	for (uint32 i = 0; i < s->n_members; i++)

@@ -210,7 +210,7 @@ static int64 measure_relation(Oid relid, SizeQuestion question)
 
 	if (bytes != SIZE_MISSING && question.function != SIZE_OF_INDEXES &&
 		question.fork == MAIN_FORKNUM)
-		tid_pages_measured(relid, bytes / BLCKSZ, question.function == SIZE_OF_FORK);
+		tid_pages_measured(relid, bytes / BLCKSZ);
 	return bytes;
 }
 

@@ -662,12 +662,15 @@ read_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		calls = start_after_wait(query, call);
 
+	if (IsParallelWorker() && session_in_replicated_database())
+		read_tids_watch_relpages(query);
 	if ((call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !concerned())
 		return;
 	/* The queries of a function in a parallel worker are not checked there. */
 	if (calls && query->plannedstmt->parallelModeNeeded)
 		read_gaps_check(query->snapshot, &READ_ALL_GROUPS);
 	read_tids_started(query);
+	read_tids_watch_relpages(query);
 }
 
 static void

@@ -143,6 +143,8 @@ extern void read_gaps_before_copy(const ReadGroups *groups);
 
 /* Call this when a plan has been started. Raises an error if it may use a ctid of another replica. */
 extern void read_tids_started(QueryDesc *query);
+/* Note the values of pg_class.relpages that a started plan reads, also in a parallel worker. */
+extern void read_tids_watch_relpages(QueryDesc *query);
 /* Before a query is planned. A trigger can pass on the ctid of its row without reading a table. */
 extern void read_tids_planning(Query *query);
 

@@ -87,20 +87,6 @@ static List *list_named_roots(const PlannedStmt *plan)
 	return roots;
 }
 
-static bool names_relpages(const PlannedStmt *plan)
-{
-	ListCell *cell;
-
-	foreach (cell, pg_plan_rights(plan))
-	{
-		const pg_wanted_rights *table = lfirst(cell);
-
-		if (table->relid == RelationRelationId && names_column(table, Anum_pg_class_relpages))
-			return true;
-	}
-	return false;
-}
-
 static void add_table(TidUse *use, Oid relid)
 {
 	if (!tid_marks_apply_to(relid) || !list_member_oid(use->named_roots, root_of(relid)))
@@ -259,26 +245,64 @@ static bool brings_only_own_tids(const TidUse *use, const TidFlow *flow, Snapsho
 	return true;
 }
 
+/* ---- pg_class.relpages (invariant 4) ---- */
+
+static bool names_relpages(const PlannedStmt *plan)
+{
+	ListCell *cell;
+
+	foreach (cell, pg_plan_rights(plan))
+	{
+		const pg_wanted_rights *table = lfirst(cell);
+
+		if (table->relid == RelationRelationId &&
+			(names_column(table, Anum_pg_class_relpages) || names_column(table, InvalidAttrNumber)))
+			return true;
+	}
+	return false;
+}
+
+static TupleTableSlot *run_and_note_relpages(PlanState *node)
+{
+	TupleTableSlot *class_row = ((ScanState *) node)->ss_ScanTupleSlot;
+	TupleTableSlot *row;
+	MemoryContext caller;
+	bool is_null;
+
+	if (node->instrument != NULL)
+		InstrStartNode(node->instrument);
+	row = node->ExecProcNodeReal(node);
+	if (node->instrument != NULL)
+		InstrStopNode(node->instrument, TupIsNull(row) ? 0 : 1);
+	if (TupIsNull(row))
+		return row;
+	caller = MemoryContextSwitchTo(node->ps_ExprContext->ecxt_per_tuple_memory);
+	tid_pages_estimated(DatumGetObjectId(slot_getattr(class_row, Anum_pg_class_oid, &is_null)),
+						DatumGetUInt32(slot_getattr(class_row, Anum_pg_class_relpages, &is_null)));
+	MemoryContextSwitchTo(caller);
+	return row;
+}
+
+static bool watch_class_scans(PlanState *node, void *arg)
+{
+	if (scans_heap(node->plan) &&
+		RelationGetRelid(((ScanState *) node)->ss_currentRelation) == RelationRelationId)
+		node->ExecProcNode = run_and_note_relpages;
+	return planstate_tree_walker(node, watch_class_scans, arg);
+}
+
+void read_tids_watch_relpages(QueryDesc *query)
+{
+	if (names_relpages(query->plannedstmt) && !rights_are_nodedbs())
+		(void) watch_class_scans(query->planstate, NULL);
+}
+
 /* ---- statements ---- */
 
 /* nodedb's own workers keep no ctid. */
 static bool is_checked(void)
 {
 	return remote_tables_empty == 0 && worker_own_kind() == WORKER_NONE;
-}
-
-/* Like a size, max(ctid) gives a loop a bound that is right for this copy. */
-static void note_last_pages(const TidUse *use)
-{
-	const ListCell *cell;
-
-	foreach (cell, use->tables)
-	{
-		Relation table = table_open(lfirst_oid(cell), NoLock);
-
-		tid_pages_measured(lfirst_oid(cell), RelationGetNumberOfBlocks(table), true);
-		table_close(table, NoLock);
-	}
 }
 
 static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
@@ -290,8 +314,6 @@ static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 	if (use->tables == NIL)
 		return;
 	tid_marks_set(use->tables);
-	if (flow->finds_last && !flow->may_be_batch && !use->has_remote_table)
-		note_last_pages(use);
 	tid_seen_watch(query, use->roots, use->has_remote_table, flow->prints);
 }
 
@@ -301,8 +323,6 @@ void read_tids_started(QueryDesc *query)
 	TidUse use = {.range_table = plan->rtable, .named_roots = list_named_roots(plan)};
 	TidFlow flow;
 
-	if (names_relpages(plan) && !rights_are_nodedbs())
-		tid_pages_estimated();
 	if (use.named_roots == NIL || !is_checked())
 		return;
 	flow = tid_flow_of(plan, query->params);
@@ -312,7 +332,7 @@ void read_tids_started(QueryDesc *query)
 	{
 		tid_marks_claim(use.tables);
 		if (flow.may_be_batch)
-			tid_pages_check(use.tables, flow.known);
+			tid_pages_check(use.tables);
 	}
 	if (flow.shows)
 		watch_shown_tids(&use, &flow, query);

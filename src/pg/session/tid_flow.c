@@ -36,7 +36,6 @@
 #define FLOW_COMPARES 8 /* it may take a ctid for the identity of a row */
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UPPER_BOUND 32
-#define FLOW_FINDS_LAST 64
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
 
 typedef struct Examination
@@ -201,8 +200,6 @@ static void examine_value(Node *node, Examination *exam)
 		exam->flags |= FLOW_COMPARES;
 	if (takes_tid && is_upper_bound(node))
 		exam->flags |= FLOW_UPPER_BOUND;
-	if (IsA(node, Aggref) && ((Aggref *) node)->aggfnoid == F_MAX_TID)
-		exam->flags |= FLOW_FINDS_LAST;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
 		exam->inputs = lappend(exam->inputs, node);
 }
@@ -463,8 +460,7 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
 					.prints = (flags & FLOW_SHOWS) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
-					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0,
-					.finds_last = (flags & FLOW_FINDS_LAST) != 0};
+					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0};
 	const ListCell *cell;
 
 	flow.is_safe_across_shards =

@@ -27,7 +27,6 @@ typedef struct TidFlow
 	List *temporary_columns; /* further ones: Vars whose varno is the OID of a temporary table */
 	bool brings_unknown;	 /* it may get still others, for example from a permanent table */
 	bool may_be_batch;		 /* it may select the rows up to some page */
-	bool finds_last;		 /* it computes max() of tuple IDs */
 	/* It only shows ctids, or compares them within one shard (tid_match.h). */
 	bool is_safe_across_shards;
 } TidFlow;

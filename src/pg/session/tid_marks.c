@@ -3,8 +3,8 @@
  */
 #include "tid_marks.h"
 
+#include "page_marks.h"
 #include "read.h"
-#include "tid_pages.h"
 
 #include "internal.h"
 #include "placement.h"
@@ -12,6 +12,7 @@
 #include "state/applier/stuck.h"
 #include "state/member/databases.h"
 #include "state/replica/replicas.h"
+#include "state/replica/size_notes.h"
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
@@ -44,7 +45,8 @@ typedef struct Mark
 	Oid row_type;
 	char table_name[QUALIFIED_NAME_BYTES]; /* or empty */
 	int32 node;
-	int64 version; /* changes when nodedb replaces the node's copy */
+	int64 version;	  /* changes when nodedb replaces the node's copy */
+	uint64 table_key; /* for a reset of the page counts; no column */
 } Mark;
 
 /* The argument of a worker. */
@@ -69,8 +71,7 @@ static Oid marks_table(void)
 	return get_relname_relid("ctid_marks", nodedb_schema_oid());
 }
 
-/* Invariant 4. */
-static bool are_kept(void)
+bool tid_marks_are_kept(void)
 {
 	return pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && !stuck_now() &&
 		   OidIsValid(marks_table());
@@ -91,6 +92,7 @@ static Mark describe_copy(Oid relid)
 {
 	Mark mark = {.row_type = get_rel_type_id(relid), .node = REMOTE_NODE};
 
+	mark.table_key = size_notes_table_key(relid);
 	if (mark.row_type < TYPE_OIDS_FIRST || mark.row_type > TYPE_OIDS_LAST)
 		strlcpy(mark.table_name, relation_qualified_name(relid), sizeof(mark.table_name));
 	if (!replicas_group_is_remote(placement_group(relid)))
@@ -177,9 +179,13 @@ static void delete_marks(void *arg)
 	const Marks *marks = arg;
 
 	for (const Mark *mark = marks->items; mark < marks->items + marks->count; mark++)
+	{
 		internal_run("DELETE FROM nodedb.ctid_marks"
 					 " WHERE row_type = $1 OR table_name = nullif($2, '')",
 					 ARGUMENTS(ARGUMENT_OID(mark->row_type), ARGUMENT_TEXT(mark->table_name)));
+		page_marks_reset(mark->table_key,
+						 mark->table_name[0] == '\0' ? mark->row_type : InvalidOid);
+	}
 }
 
 static void run_insertion(void *marks)
@@ -242,7 +248,7 @@ bool tid_marks_apply_to(Oid relid)
 
 void tid_marks_set(const List *relids)
 {
-	if (are_kept())
+	if (tid_marks_are_kept())
 		add_missing_marks(read_marks(relids));
 }
 
@@ -300,7 +306,7 @@ void tid_marks_claim(const List *relids)
 	List *findings;
 
 	refuse_remote_tables(relids);
-	if (!are_kept())
+	if (!tid_marks_are_kept())
 		return;
 	read_know_schema();
 	findings = read_marks(relids);
@@ -323,6 +329,5 @@ Datum nodedb_reset_ctids(PG_FUNCTION_ARGS)
 		if (tid_marks_apply_to(lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
 	run_worker(run_deletion, relids);
-	tid_pages_reset(relids);
 	PG_RETURN_VOID();
 }

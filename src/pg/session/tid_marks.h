@@ -22,6 +22,8 @@
 
 #include "nodes/pg_list.h"
 
+/* Invariant 4. */
+extern bool tid_marks_are_kept(void);
 /* Whether the relation has rows, and other nodes may have a copy of them. */
 extern bool tid_marks_apply_to(Oid relid);
 /* Mark the copies of such relations that this session reads. */

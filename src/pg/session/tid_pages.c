@@ -3,70 +3,37 @@
  */
 #include "tid_pages.h"
 
+#include "page_marks.h"
 #include "tid_marks.h"
 
+#include "scale/remote/sizes.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/size_notes.h"
-#include "util/hash_table.h"
-#include "util/monotonic.h"
 #include "util/relation_name.h"
 
 #include "access/parallel.h"
 #include "access/relation.h"
+#include "access/transam.h"
+#include "access/xlog.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/rel.h"
 
-#define ANSWER_MS 5000
-#define LOOP_PAUSE_MS 60000
-#define OLD_COUNT_US ((int64) USECS_PER_HOUR)
-#define REPLY_BYTES (COUNT_KINDS * 3 * sizeof(uint64))
+#define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
+#define UNMARKED_ANSWER_MS 1000
 
-/* This session's latest measurement of a table, and the loop that follows it (invariant 3). */
-typedef struct OwnLoop
-{
-	Oid relid;
-	uint64 measured_us;
-	BlockNumber bound; /* of the latest batch */
-	uint64 active_ms;  /* when that batch was accepted, or 0 */
-} OwnLoop;
-
-/* What this node knows about the table and the role of a batch. A time of 0 means never. */
+/* What this node knows about the table and one role of a batch. */
 typedef struct Batch
 {
 	Oid relid;
-	uint64 table;
-	uint32 role;
 	BlockNumber pages;
-	BlockNumber relpages;
-	uint64 measured_us; /* by this session, or by nodedb.reset_ctids() */
-	uint64 relpages_set_us;
-	uint64 relpages_read_us;
-	bool continues_own_loop; /* invariant 3 */
+	SizeNoteKey key; /* of the role's counts */
+	int64 epoch;
+	List *marks;	   /* the role's PageMarks that cover the table */
+	SizeNote estimate; /* the role's SIZE_NOTE_ESTIMATE */
 } Batch;
-
-/* A node's count, which it gave at some time between two readings of this node's clock. */
-typedef struct Count
-{
-	NdNodeId node;
-	CountKind kind;
-	SizeNote note;
-	int64 earliest_us;
-	int64 latest_us;
-} Count;
-
-static HTAB *own_loops = NULL; /* lasts as long as the session */
-static uint64 own_relpages_read_us = 0;
-
-/* ---- what the client reads ---- */
-
-static bool serves_client(void)
-{
-	return MyBackendType == B_BACKEND || IsParallelWorker();
-}
 
 /* The keys of the roles that the session acts for. Returns their number. */
 static int find_role_keys(uint32 keys[2])
@@ -76,98 +43,65 @@ static int find_role_keys(uint32 keys[2])
 	return keys[0] == keys[1] ? 1 : 2;
 }
 
-void tid_pages_measured(Oid relid, uint64 pages, bool is_exact)
+static SizeNoteKey estimate_key(SizeNoteKey count)
 {
-	uint32 roles[2];
+	count.kind = SIZE_NOTE_ESTIMATE;
+	return count;
+}
 
-	if (!serves_client() || !tid_marks_apply_to(relid))
+/* ---- what the client reads ---- */
+
+/* The client's snapshot may be older than the latest update. */
+static int64 find_update_time_us(uint64 table, uint64 relpages)
+{
+	SizeNote update = size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES});
+
+	return relpages >= update.value ? (int64) update.time_us : 0;
+}
+
+static void note_count(Oid relid, uint64 pages, bool is_relpages)
+{
+	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
+	uint32 roles[2];
+	int64 epoch;
+
+	if ((MyBackendType != B_BACKEND && !IsParallelWorker()) || !tid_marks_apply_to(relid) ||
+		get_rel_namespace(relid) == nodedb_schema_oid() ||
+		(key.table = size_notes_table_key(relid)) == 0)
 		return;
+	key.source = (uint64) page_marks_last_reset(key.table);
+	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
 	for (int i = find_role_keys(roles); i-- > 0;)
 	{
-		SizeNoteKey key = {size_notes_table_key(relid), roles[i], SIZE_NOTE_MEASURED};
-		SizeNote earlier = size_notes_get(key);
-
-		/* A client that reads both kinds of size takes its bound from the exact one. */
-		size_notes_put(key, is_exact || earlier.time_us == 0 ? pages : Min(pages, earlier.value));
+		key.role = roles[i];
+		size_notes_merge(key, pages, Max(epoch, size_notes_run()));
+		if (is_relpages)
+			size_notes_merge(estimate_key(key), pages, -find_update_time_us(key.table, pages));
+		page_marks_require(key.role, epoch);
 	}
-	if (own_loops == NULL)
-		own_loops = hash_table_create("nodedb page loops", 16, sizeof(Oid), sizeof(OwnLoop),
-									  TopMemoryContext);
-	*(OwnLoop *) hash_search(own_loops, &relid, HASH_ENTER, NULL) =
-		(OwnLoop){.relid = relid, .measured_us = monotonic_us()};
 }
 
-void tid_pages_estimated(void)
+void tid_pages_measured(Oid relid, uint64 pages)
 {
-	uint32 roles[2];
+	note_count(relid, pages, false);
+}
 
-	if (MyBackendType != B_BACKEND)
+/* A sharded table's relpages is the sum of its shards', and can be the bound for each of them. */
+void tid_pages_estimated(Oid relid, uint64 pages)
+{
+	const ListCell *shard;
+
+	if (relid < FirstNormalObjectId)
 		return;
-	for (int i = find_role_keys(roles); i-- > 0;)
-		size_notes_put((SizeNoteKey){0, roles[i], SIZE_NOTE_RELPAGES_READ}, 0);
-	own_relpages_read_us = monotonic_us();
-}
-
-void tid_pages_reset(const List *relids)
-{
-	const ListCell *cell;
-
-	foreach (cell, relids)
-		size_notes_put((SizeNoteKey){size_notes_table_key(lfirst_oid(cell)), 0, SIZE_NOTE_RESET},
-					   0);
+	note_count(relid, pages, true);
+	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE)
+		foreach (shard, sizes_shards(relid))
+			note_count(lfirst_oid(shard), pages, true);
 }
 
 /* ---- batches ---- */
 
-static OwnLoop *find_own_loop(Oid relid)
-{
-	return own_loops != NULL ? hash_search(own_loops, &relid, HASH_FIND, NULL) : NULL;
-}
-
-static bool continues_loop(const OwnLoop *loop, BlockNumber bound)
-{
-	return loop != NULL && loop->active_ms != 0 && bound > loop->bound &&
-		   monotonic_ms() <= loop->active_ms + LOOP_PAUSE_MS;
-}
-
-static bool is_after(uint64 own_us, int64 other_us)
-{
-	return own_us != 0 && (int64) own_us > other_us;
-}
-
-/* Invariant 2. */
-static bool covers_copy(const Batch *batch, const Count *count, uint64 pages)
-{
-	SizeNoteKey key = {batch->table, batch->role, SIZE_NOTE_SUFFICIENT,
-					   (uint64) count->node * COUNT_KINDS + count->kind};
-
-	if (size_notes_get(key).value == count->note.time_us)
-		return true;
-	if (pages < batch->pages)
-		return false;
-	size_notes_put(key, count->note.time_us);
-	return true;
-}
-
-static Batch describe_batch(Oid relid, uint32 role, BlockNumber bound)
-{
-	Batch batch = {relid, size_notes_table_key(relid), role};
-	const OwnLoop *loop = find_own_loop(relid);
-	Relation table = relation_open(relid, NoLock);
-	SizeNote reset = size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RESET});
-
-	batch.pages = RelationGetNumberOfBlocks(table);
-	batch.relpages = (BlockNumber) table->rd_rel->relpages;
-	relation_close(table, NoLock);
-	batch.measured_us = Max(loop != NULL ? loop->measured_us : 0, reset.time_us);
-	batch.relpages_set_us =
-		size_notes_get((SizeNoteKey){batch.table, 0, SIZE_NOTE_RELPAGES}).time_us;
-	batch.relpages_read_us = size_notes_count(batch.table, batch.role, COUNT_RELPAGES).time_us;
-	batch.continues_own_loop = continues_loop(loop, bound);
-	return batch;
-}
-
-static void refuse_batch(const Batch *batch, const char *cause)
+pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -176,158 +110,152 @@ static void refuse_batch(const Batch *batch, const char *cause)
 			 errdetail("%s The table has %u pages on this node, and a loop that ends earlier would "
 					   "skip rows.",
 					   cause, batch->pages),
-			 errhint("Take the loop's bound from pg_relation_size() on the connection that "
-					 "runs the batches. If the bound is from this node or from no size at all, the "
-					 "table's owner can instead call nodedb.reset_ctids(%s) on this node.",
+			 errhint("As the table's owner, call nodedb.reset_ctids(%s). Then restart the loop "
+					 "with a bound from pg_relation_size() on this node, preferably as a role "
+					 "that uses no other node.",
 					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
 }
 
-/*
- * Whether the session has got a count on this node since. A query on relpages may be about another
- * table, so it replaces only a size that is older than the ANALYZE or VACUUM before it.
- */
-static bool is_replaced(const Batch *batch, const Count *count)
+static bool is_marked(const Batch *batch, NdNodeId node)
 {
-	uint64 relpages_us = own_relpages_read_us;
+	const ListCell *cell;
 
-	if (count->kind != COUNT_RELPAGES)
-		relpages_us = relpages_us >= batch->relpages_set_us ? batch->relpages_set_us : 0;
-	return is_after(Max(batch->measured_us, relpages_us), count->latest_us);
+	foreach (cell, batch->marks)
+		if (((const PageMark *) lfirst(cell))->node == node)
+			return true;
+	return false;
 }
 
-/* Invariant 4. No role can have got a count before the table existed. */
-static bool may_use_unknown_count(const Batch *batch, const Count *count)
+/* Invariant 3. */
+static bool has_lost_counts(const Batch *batch, NdNodeId node, const SizeReport *report)
 {
-	SizeNote created = size_notes_get((SizeNoteKey){batch->table, 0, SIZE_NOTE_CREATED});
-	uint64 role_us = Max(size_notes_count(batch->table, batch->role, COUNT_SIZE).time_us,
-						 batch->relpages_read_us);
-	bool is_before_table =
-		created.time_us != 0 && (int64) (created.time_us - created.value) > count->latest_us;
+	const ListCell *cell;
 
-	return !batch->continues_own_loop && !is_before_table && !is_replaced(batch, count) &&
-		   !is_after(role_us, count->latest_us + OLD_COUNT_US);
+	foreach (cell, batch->marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		if (mark->node == node &&
+			(mark->run != report->run || report->displaced_epoch >= Max(batch->epoch, 1)))
+			return true;
+	}
+	return false;
 }
 
-static void check_unknown_count(const Batch *batch, const Count *count)
+/* Invariants 1 and 2. */
+static bool covers_copy(const Batch *batch, const SizeReport *report)
 {
-	if (!may_use_unknown_count(batch, count))
-		return;
-	refuse_batch(batch, psprintf(count->kind == COUNT_RELPAGES
-									 ? "Your role has read pg_class.relpages on node %u."
-									 : "Node %u no longer knows which sizes your role has read.",
-								 count->node));
+	SizeNoteKey key = {batch->key.table, batch->key.role, SIZE_NOTE_SUFFICIENT,
+					   (uint64) report->run};
+
+	if (report->count_id == 0 || size_notes_get(key).value == report->count_id)
+		return true;
+	if (report->pages < batch->pages)
+		return false;
+	size_notes_put(key, report->count_id, 0);
+	return true;
 }
 
-/* Invariant 1. */
-static void check_known_count(const Batch *batch, const Count *count)
+/* Invariant 4. */
+static bool has_missed_command(const Batch *batch, const SizeReport *report)
 {
-	if (is_replaced(batch, count) || covers_copy(batch, count, count->note.value))
-		return;
-	refuse_batch(batch,
-				 psprintf("Your role has read %s on node %u, which gave " UINT64_FORMAT " pages.",
-						  count->kind == COUNT_SIZE ? "the table's size" : "pg_class.relpages",
-						  count->node, count->note.value));
-}
+	const SizeNote *estimate = &batch->estimate;
 
-/* Invariant 5. If relpages was set after the role read it, the value that it got is unknown. */
-static void check_own_relpages(const Batch *batch, const Count *command)
-{
-	bool is_set_later = batch->relpages_set_us > batch->relpages_read_us;
-
-	if (!is_after(batch->relpages_read_us, command->earliest_us) ||
-		is_after(batch->measured_us, command->latest_us) ||
-		(!is_set_later && is_after(batch->relpages_set_us, command->latest_us)) ||
-		covers_copy(batch, command, is_set_later ? 0 : batch->relpages))
-		return;
-	refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
-								 "ANALYZE or VACUUM on node %u had not updated it.",
-								 command->node));
+	if (estimate->time_us == 0 || estimate->value >= batch->pages ||
+		report->maintained_us == PG_INT64_MIN)
+		return false;
+	return estimate->stamp == 0 || report->maintained_us > -estimate->stamp;
 }
 
 static void check_other_node(const Batch *batch, NdNodeId node)
 {
-	NodeCall call = {.command = CALL_SIZE_NOTES,
-					 .node = node,
-					 .timeout_ms = ANSWER_MS,
-					 .needs_connection = true};
-	Count absent = {node, COUNT_FORGOTTEN, .latest_us = (int64) size_notes_absent_since_us(node)};
-	NdBuf *request = mailbox_begin();
-	uint64 sent_us = monotonic_us();
-	NdReader reply;
+	bool must_answer = is_marked(batch, node);
+	SizeReport report;
 
-	nd_buf_u64(request, batch->table);
-	nd_buf_u32(request, batch->role);
-	if (absent.latest_us != 0 || mailbox_call(call, false, &reply) != NULL ||
-		nd_reader_left(&reply) != REPLY_BYTES)
+	if (!size_notes_ask(node, batch->key, must_answer ? MARKED_ANSWER_MS : UNMARKED_ANSWER_MS,
+						&report))
 	{
-		if (absent.latest_us == 0)
-			absent.latest_us = (int64) monotonic_us();
-		if (may_use_unknown_count(batch, &absent))
-			refuse_batch(batch, psprintf("Node %u does not answer, and your role may have read the "
-										 "table's size there.",
+		if (must_answer)
+			refuse_batch(batch, psprintf("Node %u does not answer, and your role has read sizes "
+										 "there.",
 										 node));
 		return;
 	}
-	for (Count count = {node}; count.kind < COUNT_KINDS; count.kind++)
-	{
-		uint64 age_us;
-
-		count.note.value = nd_read_u64(&reply);
-		count.note.time_us = nd_read_u64(&reply);
-		age_us = nd_read_u64(&reply);
-		count.earliest_us = (int64) (sent_us - age_us);
-		count.latest_us = (int64) (monotonic_us() - age_us);
-		if (count.note.time_us == 0)
-			continue;
-		if (count.kind == COUNT_MAINTAINED)
-			check_own_relpages(batch, &count);
-		else if (count.note.value == SIZE_UNKNOWN)
-			check_unknown_count(batch, &count);
-		else
-			check_known_count(batch, &count);
-	}
+	if (has_lost_counts(batch, node, &report))
+		refuse_batch(batch,
+					 psprintf("Node %u no longer knows which sizes your role has read.", node));
+	if (!covers_copy(batch, &report))
+		refuse_batch(batch, psprintf("Your role has read the table's size or pg_class.relpages on "
+									 "node %u, which gave " UINT64_FORMAT " pages.",
+									 node, report.pages));
+	if (has_missed_command(batch, &report))
+		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
+									 "ANALYZE or VACUUM on node %u had not updated it.",
+									 node));
 }
 
-static void check_batch(Batch batch)
+static List *list_responding_members(void)
 {
-	Count forgotten = {nodedb_shared->self, COUNT_FORGOTTEN};
+	const NodedbShared *shared = nodedb_shared;
 	List *nodes = NIL;
-	const ListCell *node;
 
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		if (nodedb_shared->members[i].node != nodedb_shared->self &&
-			!nodedb_shared->members[i].witness)
-			nodes = lappend_int(nodes, (int) nodedb_shared->members[i].node);
-	LWLockRelease(nodedb_shared->status_lock);
-	foreach (node, nodes)
-		check_other_node(&batch, (NdNodeId) lfirst_int(node));
-	/* This node may be the only one that has seen a member leave. */
-	forgotten.latest_us =
-		(int64) size_notes_count(batch.table, batch.role, COUNT_FORGOTTEN).time_us;
-	check_unknown_count(&batch, &forgotten);
+	LWLockAcquire(shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < shared->n_members; i++)
+		if (!shared->members[i].witness && shared->member_connected[i] &&
+			!shared->member_health[i].seen.silent)
+			nodes = lappend_int(nodes, (int) shared->members[i].node);
+	LWLockRelease(shared->status_lock);
+	return nodes;
 }
 
-void tid_pages_check(const List *relids, const List *tids)
+static void check_role(Batch batch, uint32 role)
 {
-	BlockNumber bound = 0;
+	List *nodes = list_responding_members();
 	const ListCell *cell;
 
-	if (MyBackendType != B_BACKEND || !cluster_runs_0_7())
+	batch.key.role = role;
+	batch.marks = page_marks_covering(role, batch.epoch);
+	batch.estimate = size_notes_get(estimate_key(batch.key));
+	foreach (cell, batch.marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		if (mark->node == nodedb_shared->self && mark->timeline != GetWALInsertionTimeLine())
+			refuse_batch(&batch, "Your role has read sizes on this node before it was rebuilt.");
+		nodes = list_append_unique_int(nodes, (int) mark->node);
+	}
+	foreach (cell, nodes)
+		if ((NdNodeId) lfirst_int(cell) != nodedb_shared->self)
+			check_other_node(&batch, (NdNodeId) lfirst_int(cell));
+	/* A later command would not have changed what the role has read on one server either. */
+	size_notes_remove(estimate_key(batch.key), batch.estimate);
+}
+
+static Batch describe_batch(Oid relid)
+{
+	Batch batch = {relid, .key = {size_notes_table_key(relid), .kind = SIZE_NOTE_COUNT}};
+	SizeNote creation = size_notes_get((SizeNoteKey){batch.key.table, 0, SIZE_NOTE_CREATED});
+	Relation table = relation_open(relid, NoLock);
+
+	batch.pages = RelationGetNumberOfBlocks(table);
+	relation_close(table, NoLock);
+	batch.key.source = (uint64) page_marks_last_reset(batch.key.table);
+	batch.epoch = Max((int64) batch.key.source, creation.stamp);
+	return batch;
+}
+
+void tid_pages_check(const List *relids)
+{
+	const ListCell *cell;
+	uint32 roles[2];
+
+	if (MyBackendType != B_BACKEND || !cluster_runs_0_7() || !tid_marks_are_kept())
 		return;
-	foreach (cell, tids)
-		bound = Max(bound, ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)));
 	foreach (cell, relids)
 	{
-		OwnLoop *loop = find_own_loop(lfirst_oid(cell));
-		uint32 roles[2];
+		Batch batch = describe_batch(lfirst_oid(cell));
 
 		for (int i = find_role_keys(roles); i-- > 0;)
-			check_batch(describe_batch(lfirst_oid(cell), roles[i], bound));
-		if (loop != NULL)
-		{
-			loop->bound = bound;
-			loop->active_ms = monotonic_ms();
-		}
+			check_role(batch, roles[i]);
 	}
 }

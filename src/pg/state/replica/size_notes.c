@@ -16,7 +16,10 @@
 
 #define SET_COUNT 512
 #define SET_ENTRIES 16
-#define REQUEST_BYTES 12
+#define RECENT_US ((uint64) USECS_PER_DAY)
+#define REQUEST_BYTES 20
+#define REPLY_BYTES 40
+#define NEVER PG_UINT64_MAX /* as an age */
 
 typedef struct NoteEntry
 {
@@ -26,29 +29,41 @@ typedef struct NoteEntry
 
 typedef struct NoteSet
 {
-	slock_t lock;		 /* a leaf; any process may write the other fields under it */
-	uint64 forgotten_us; /* invariant 2 */
+	slock_t lock;			  /* a leaf; any process may write the other fields under it */
+	int64 displaced_count;	  /* the largest stamp of a displaced SIZE_NOTE_COUNT */
+	int64 displaced_creation; /* the same for SIZE_NOTE_CREATED */
 	NoteEntry entries[SET_ENTRIES];
 } NoteSet;
 
+typedef struct Notes
+{
+	int64 run; /* constant */
+	NoteSet sets[SET_COUNT];
+} Notes;
+
 StaticAssertDecl(sizeof(SizeNoteKey) == 24, "a key is hashed and compared, so it has no padding");
 
-static NoteSet *sets = NULL;
+static Notes *notes = NULL;
 
 Size size_notes_shmem_size(void)
 {
-	return SET_COUNT * sizeof(NoteSet);
+	return sizeof(Notes);
 }
 
 void size_notes_shmem_init(void *at, bool found)
 {
-	sets = at;
+	notes = at;
 	if (found)
 		return;
-	memset(sets, 0, size_notes_shmem_size());
+	memset(notes, 0, sizeof(Notes));
+	notes->run = GetCurrentTimestamp();
 	for (int i = 0; i < SET_COUNT; i++)
-		SpinLockInit(&sets[i].lock);
-	size_notes_forget();
+		SpinLockInit(&notes->sets[i].lock);
+}
+
+int64 size_notes_run(void)
+{
+	return notes->run;
 }
 
 /* ---- keys ---- */
@@ -88,59 +103,115 @@ uint32 size_notes_role_key(Oid role)
 
 /* ---- notes ---- */
 
-static NoteSet *set_of(const SizeNoteKey *key)
+static NoteSet *lock_set(const SizeNoteKey *key)
 {
-	return &sets[hash_bytes((const unsigned char *) key, sizeof(*key)) % SET_COUNT];
+	NoteSet *set = &notes->sets[hash_bytes((const unsigned char *) key, sizeof(*key)) % SET_COUNT];
+
+	SpinLockAcquire(&set->lock);
+	return set;
 }
 
-/* Invariant 1. */
-static NoteEntry *choose_entry(NoteSet *set, const SizeNoteKey *key, uint64 now_us)
+static NoteEntry *find_entry(NoteSet *set, const SizeNoteKey *key)
 {
-	NoteEntry *oldest = set->entries;
+	for (NoteEntry *entry = set->entries; entry < set->entries + SET_ENTRIES; entry++)
+		if (entry->note.time_us != 0 && memcmp(&entry->key, key, sizeof(*key)) == 0)
+			return entry;
+	return NULL;
+}
+
+/* Invariant 1. A missing mark stays noted, unless the set has nothing else. */
+static NoteEntry *choose_entry(NoteSet *set, uint32 role, uint64 now_us)
+{
+	NoteEntry *oldest = NULL;
 	NoteEntry *oldest_of_role = NULL;
 
 	for (NoteEntry *entry = set->entries; entry < set->entries + SET_ENTRIES; entry++)
 	{
-		if (memcmp(&entry->key, key, sizeof(*key)) == 0)
+		if (entry->note.time_us == 0)
 			return entry;
-		if (entry->note.time_us < oldest->note.time_us)
+		if (entry->key.kind == SIZE_NOTE_UNMARKED)
+			continue;
+		if (oldest == NULL || entry->note.time_us < oldest->note.time_us)
 			oldest = entry;
-		if (entry->key.role == key->role &&
+		if (entry->key.role == role &&
 			(oldest_of_role == NULL || entry->note.time_us < oldest_of_role->note.time_us))
 			oldest_of_role = entry;
 	}
-	if (oldest->note.time_us == 0 || oldest->note.time_us + SIZE_NOTES_RECENT_US < now_us)
-		return oldest;
-	return oldest_of_role != NULL ? oldest_of_role : oldest;
+	if (oldest == NULL)
+		return set->entries;
+	return oldest_of_role == NULL || oldest->note.time_us + RECENT_US < now_us ? oldest
+																			   : oldest_of_role;
 }
 
-void size_notes_put(SizeNoteKey key, uint64 value)
+static void store_note(SizeNoteKey key, SizeNote note, bool merges)
 {
-	NoteSet *set = set_of(&key);
-	uint64 now_us = monotonic_us();
-	NoteEntry *entry;
+	NoteSet *set = lock_set(&key);
+	NoteEntry *entry = find_entry(set, &key);
 
-	SpinLockAcquire(&set->lock);
-	entry = choose_entry(set, &key, now_us);
-	if (memcmp(&entry->key, &key, sizeof(key)) != 0 &&
-		(entry->key.kind == SIZE_NOTE_MEASURED || entry->key.kind == SIZE_NOTE_RELPAGES_READ))
-		set->forgotten_us = Max(set->forgotten_us, entry->note.time_us);
-	*entry = (NoteEntry){key, {value, now_us}};
+	if (entry == NULL)
+	{
+		entry = choose_entry(set, key.role, note.time_us);
+		if (entry->key.kind == SIZE_NOTE_COUNT)
+			set->displaced_count = Max(set->displaced_count, entry->note.stamp);
+		if (entry->key.kind == SIZE_NOTE_CREATED)
+			set->displaced_creation = Max(set->displaced_creation, entry->note.stamp);
+	}
+	else if (merges)
+		note = (SizeNote){Min(note.value, entry->note.value), Max(note.stamp, entry->note.stamp),
+						  Max(note.time_us, entry->note.time_us + 1)};
+	*entry = (NoteEntry){key, note};
 	SpinLockRelease(&set->lock);
+}
+
+void size_notes_put(SizeNoteKey key, uint64 value, int64 stamp)
+{
+	store_note(key, (SizeNote){value, stamp, monotonic_us()}, false);
+}
+
+void size_notes_merge(SizeNoteKey key, uint64 value, int64 stamp)
+{
+	store_note(key, (SizeNote){value, stamp, monotonic_us()}, true);
 }
 
 SizeNote size_notes_get(SizeNoteKey key)
 {
-	NoteSet *set = set_of(&key);
-	SizeNote note = {0};
+	NoteSet *set = lock_set(&key);
+	const NoteEntry *entry = find_entry(set, &key);
+	SizeNote note = entry != NULL ? entry->note : (SizeNote){0};
 
-	SpinLockAcquire(&set->lock);
-	for (int i = 0; i < SET_ENTRIES; i++)
-		if (memcmp(&set->entries[i].key, &key, sizeof(key)) == 0)
-			note = set->entries[i].note;
 	SpinLockRelease(&set->lock);
 	return note;
 }
+
+void size_notes_remove(SizeNoteKey key, SizeNote note)
+{
+	NoteSet *set = lock_set(&key);
+	NoteEntry *entry = find_entry(set, &key);
+
+	if (entry != NULL && entry->note.time_us == note.time_us)
+		*entry = (NoteEntry){0};
+	SpinLockRelease(&set->lock);
+}
+
+List *size_notes_unmarked_roles(void)
+{
+	List *roles = NIL;
+
+	for (NoteSet *set = notes->sets; set < notes->sets + SET_COUNT; set++)
+	{
+		NoteEntry entries[SET_ENTRIES];
+
+		SpinLockAcquire(&set->lock);
+		memcpy(entries, set->entries, sizeof(entries));
+		SpinLockRelease(&set->lock);
+		for (int i = 0; i < SET_ENTRIES; i++)
+			if (entries[i].key.kind == SIZE_NOTE_UNMARKED && entries[i].key.table == MyDatabaseId)
+				roles = lappend_oid(roles, entries[i].key.role);
+	}
+	return roles;
+}
+
+/* ---- commands ---- */
 
 void size_notes_put_relpages(Oid relid, bool is_by_client)
 {
@@ -151,97 +222,78 @@ void size_notes_put_relpages(Oid relid, bool is_by_client)
 		(!nodedb_relid_is_distributed(relid) && form.relkind != RELKIND_MATVIEW))
 		return;
 	table = size_notes_table_key(relid);
-	size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES}, (BlockNumber) form.relpages);
+	size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES}, (BlockNumber) form.relpages, 0);
 	if (is_by_client)
-		size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED}, 0);
+		size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED}, 0, 0);
 }
 
-/* A replayed command has its origin's start time. */
+/* A replayed command has its origin's start time, so all nodes note the same stamp. */
 void size_notes_put_creation(Oid type)
 {
-	int64 delay_us = GetCurrentTimestamp() - GetCurrentStatementStartTimestamp();
-
 	if (type_key(type) != 0)
-		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, Max(delay_us, 0));
+		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, 0,
+					   GetCurrentStatementStartTimestamp());
 }
 
-uint64 size_notes_absent_since_us(NdNodeId node)
+int64 size_notes_latest_creation(uint64 table)
 {
-	SizeNote note = size_notes_get((SizeNoteKey){0, 0, SIZE_NOTE_ABSENT, node});
+	SizeNoteKey key = {table, 0, SIZE_NOTE_CREATED};
+	NoteSet *set = lock_set(&key);
+	const NoteEntry *entry = find_entry(set, &key);
+	int64 stamp = entry != NULL ? entry->note.stamp : set->displaced_creation;
 
-	return note.value != 0 ? note.time_us : 0;
-}
-
-void size_notes_put_absence(NdNodeId node, bool is_absent)
-{
-	if (is_absent != (size_notes_absent_since_us(node) != 0))
-		size_notes_put((SizeNoteKey){0, 0, SIZE_NOTE_ABSENT, node}, is_absent);
-}
-
-void size_notes_forget(void)
-{
-	uint64 now_us = monotonic_us();
-
-	for (NoteSet *set = sets; set < sets + SET_COUNT; set++)
-	{
-		SpinLockAcquire(&set->lock);
-		set->forgotten_us = Max(set->forgotten_us, now_us);
-		SpinLockRelease(&set->lock);
-	}
-}
-
-/* ---- counts ---- */
-
-static uint64 forgotten_until_us(SizeNoteKey key)
-{
-	NoteSet *set = set_of(&key);
-	uint64 time_us;
-
-	SpinLockAcquire(&set->lock);
-	time_us = set->forgotten_us;
 	SpinLockRelease(&set->lock);
-	return time_us;
+	return stamp;
 }
 
-/* The role has got the noted value only if it has read relpages after that was set. */
-static SizeNote find_relpages_read(uint64 table, SizeNote read)
+/* ---- CALL_SIZE_NOTES ---- */
+
+bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeReport *report)
 {
-	SizeNote set = size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES});
+	NodeCall call = {.command = CALL_SIZE_NOTES,
+					 .node = node,
+					 .timeout_ms = timeout_ms,
+					 .needs_connection = true};
+	NdBuf *request = mailbox_begin();
+	NdReader reply;
+	uint64 age_us;
 
-	read.value = set.time_us != 0 && read.time_us >= set.time_us ? set.value : SIZE_UNKNOWN;
-	return read;
-}
-
-SizeNote size_notes_count(uint64 table, uint32 role, CountKind kind)
-{
-	SizeNoteKey size = {table, role, SIZE_NOTE_MEASURED};
-	SizeNoteKey read = {0, role, SIZE_NOTE_RELPAGES_READ};
-
-	if (kind == COUNT_SIZE)
-		return size_notes_get(size);
-	if (kind == COUNT_RELPAGES)
-		return find_relpages_read(table, size_notes_get(read));
-	if (kind == COUNT_FORGOTTEN)
-		return (SizeNote){SIZE_UNKNOWN, Max(forgotten_until_us(size), forgotten_until_us(read))};
-	return size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED});
+	nd_buf_u64(request, key.table);
+	nd_buf_u32(request, key.role);
+	nd_buf_u64(request, key.source);
+	if (mailbox_call(call, false, &reply) != NULL || nd_reader_left(&reply) != REPLY_BYTES)
+		return false;
+	report->run = (int64) nd_read_u64(&reply);
+	report->displaced_epoch = (int64) nd_read_u64(&reply);
+	report->pages = nd_read_u64(&reply);
+	report->count_id = nd_read_u64(&reply);
+	age_us = nd_read_u64(&reply);
+	report->maintained_us = age_us == NEVER ? PG_INT64_MIN : (int64) (monotonic_us() - age_us);
+	return true;
 }
 
 CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 {
-	uint64 table;
-	uint32 role;
+	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
+	SizeNote count;
+	SizeNote command;
+	NoteSet *set;
+	int64 displaced_epoch;
 
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
-	table = nd_read_u64(&call->body);
-	role = nd_read_u32(&call->body);
-	for (CountKind kind = 0; kind < COUNT_KINDS; kind++)
-	{
-		SizeNote count = size_notes_count(table, role, kind);
-
-		nd_buf_u64(reply, count.value);
-		nd_buf_u64(reply, count.time_us);
-		nd_buf_u64(reply, monotonic_us() - count.time_us);
-	}
+	key.table = nd_read_u64(&call->body);
+	key.role = nd_read_u32(&call->body);
+	key.source = nd_read_u64(&call->body);
+	command = size_notes_get((SizeNoteKey){key.table, 0, SIZE_NOTE_MAINTAINED});
+	count = size_notes_get(key); /* first, because it may be displaced meanwhile */
+	set = lock_set(&key);
+	displaced_epoch = set->displaced_count;
+	SpinLockRelease(&set->lock);
+	nd_buf_u64(reply, (uint64) notes->run);
+	nd_buf_u64(reply, (uint64) displaced_epoch);
+	nd_buf_u64(reply, count.value);
+	nd_buf_u64(reply, count.time_us);
+	nd_buf_u64(reply, command.time_us != 0 ? monotonic_us() - command.time_us : NEVER);
 	return CALL_OK;
 }

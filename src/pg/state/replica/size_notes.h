@@ -5,8 +5,8 @@
  * Invariants:
  * 1. The notes are in shared memory of a fixed size. A new note displaces a recent one only of its
  *    own role if it can, so that monitoring many tables rarely displaces the notes of other roles.
- * 2. A count is never lost silently. After a restart or a displacement, and after a member has left
- *    with its notes, this node reports until when a role may have got a count that it cannot name.
+ * 2. A count is never lost silently. A reply names the server's run, and the latest epoch
+ *    (session/page_marks.h) from which a count may have been displaced.
  * 3. Tables and roles have the same keys on all nodes.
  * 4. Times are from this node's monotonic clock, so other nodes are told ages.
  */
@@ -15,73 +15,73 @@
 
 #include "state/member/mailbox.h"
 
-#include "datatype/timestamp.h"
-
-#define SIZE_NOTES_RECENT_US ((uint64) USECS_PER_DAY)
-#define SIZE_UNKNOWN PG_UINT64_MAX
+#include "nodes/pg_list.h"
 
 typedef enum SizeNoteKind
 {
-	SIZE_NOTE_MEASURED,		 /* a role has read a table's size; the value is in pages */
-	SIZE_NOTE_RELPAGES_READ, /* a role has read relpages, of whichever table */
-	SIZE_NOTE_RELPAGES,		 /* ANALYZE or VACUUM has set a table's relpages to the value */
-	SIZE_NOTE_MAINTAINED,	 /* a client of this node has run that command */
-	SIZE_NOTE_CREATED,		 /* the value is how long before this note the origin created a table */
-	SIZE_NOTE_RESET,		 /* nodedb.reset_ctids() was called for a table */
-	SIZE_NOTE_ABSENT,		 /* whether a member is disconnected or silent */
-	SIZE_NOTE_SUFFICIENT	 /* a count has covered this copy; the value is its time_us */
+	SIZE_NOTE_COUNT,	/* a role has got a table's size or relpages; the value is in pages */
+	SIZE_NOTE_ESTIMATE, /* the same for relpages alone; the stamp is minus the time of its update */
+	SIZE_NOTE_RELPAGES, /* ANALYZE or VACUUM has set a table's relpages to the value */
+	SIZE_NOTE_MAINTAINED, /* a client of this node has run that command */
+	SIZE_NOTE_CREATED,	  /* the stamp is when the origin created a table */
+	SIZE_NOTE_SUFFICIENT, /* a node's count has covered this copy; the value is its time_us */
+	SIZE_NOTE_UNMARKED	  /* since the time in the value, a role lacks a mark for the stamp */
 } SizeNoteKind;
 
 /* A field that the kind does not use is 0. */
 typedef struct SizeNoteKey
 {
-	uint64 table;
+	uint64 table; /* for UNMARKED, the database's OID */
 	uint32 role;
 	uint32 kind;   /* SizeNoteKind */
-	uint64 source; /* the node, and for SUFFICIENT also the kind of its count */
+	uint64 source; /* the epoch of the table's last reset, or for SUFFICIENT the node's run */
 } SizeNoteKey;
 
 typedef struct SizeNote
 {
 	uint64 value;
-	uint64 time_us; /* 0 if there is no note */
+	int64 stamp;	/* an epoch, unless the kind says otherwise */
+	uint64 time_us; /* of the latest change, or 0 if there is no note */
 } SizeNote;
 
-/* What a node knows about a table and a role, in the order of a reply. */
-typedef enum CountKind
+/* What another node knows about a table and a role. */
+typedef struct SizeReport
 {
-	COUNT_SIZE,		  /* the role's latest size */
-	COUNT_RELPAGES,	  /* the relpages that the role last read, or SIZE_UNKNOWN */
-	COUNT_FORGOTTEN,  /* SIZE_UNKNOWN, with the time of invariant 2 */
-	COUNT_MAINTAINED, /* SIZE_NOTE_MAINTAINED */
-	COUNT_KINDS
-} CountKind;
+	int64 run;
+	int64 displaced_epoch; /* invariant 2, or 0 */
+	uint64 pages;		   /* the role's smallest count */
+	uint64 count_id;	   /* changes with each count, and is 0 if there is none */
+	int64 maintained_us;   /* SIZE_NOTE_MAINTAINED was no later than this, or PG_INT64_MIN */
+} SizeReport;
 
 extern Size size_notes_shmem_size(void);
 extern void size_notes_shmem_init(void *at, bool found);
 
+/* Identifies this server's run, with which the notes end. It is the time of its start. */
+extern int64 size_notes_run(void);
 /* Returns 0 if the table does not exist. */
 extern uint64 size_notes_table_key(Oid relid);
 extern uint32 size_notes_role_key(Oid role);
 
-extern void size_notes_put(SizeNoteKey key, uint64 value);
+extern void size_notes_put(SizeNoteKey key, uint64 value, int64 stamp);
+/* Like size_notes_put(), but keep an earlier value that is smaller and a stamp that is larger. */
+extern void size_notes_merge(SizeNoteKey key, uint64 value, int64 stamp);
 extern SizeNote size_notes_get(SizeNoteKey key);
-extern SizeNote size_notes_count(uint64 table, uint32 role, CountKind kind);
+/* Remove the note, unless it has changed since the caller got it. */
+extern void size_notes_remove(SizeNoteKey key, SizeNote note);
+/* The keys of the roles that have a SIZE_NOTE_UNMARKED in this database, as a list of OIDs. */
+extern List *size_notes_unmarked_roles(void);
+
 /* Note the table's relpages, which a client's command or its repetition has just set. */
 extern void size_notes_put_relpages(Oid relid, bool is_by_client);
 /* Note that a command is creating this type, which may be a table's row type. */
 extern void size_notes_put_creation(Oid type);
-/* Called by the raft worker. */
-extern void size_notes_put_absence(NdNodeId node, bool is_absent);
-/* Returns 0 if the member is connected and responds. */
-extern uint64 size_notes_absent_since_us(NdNodeId node);
-/* Note that any count until now may be lost. */
-extern void size_notes_forget(void);
+/* The latest possible stamp of the table's SIZE_NOTE_CREATED in this run, even if it is displaced. */
+extern int64 size_notes_latest_creation(uint64 table);
 
-/*
- * The handler of CALL_SIZE_NOTES. A request has the keys of a table and of a role. The reply has
- * the value, the time and the age of each CountKind.
- */
+/* Ask a node about the key of a SIZE_NOTE_COUNT. Returns false if it does not answer. */
+extern bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeReport *report);
+/* The handler of CALL_SIZE_NOTES. */
 extern CallStatus size_notes_serve(CallRequest *call, NdBuf *reply);
 
 #endif

@@ -1,0 +1,230 @@
+/*
+ * page_marks.c: reads and writes nodedb.page_marks and nodedb.page_resets (page_marks.h).
+ */
+#include "page_marks.h"
+
+#include "internal.h"
+#include "state/member/databases.h"
+#include "state/member/serving.h"
+#include "state/replica/size_notes.h"
+#include "state/worker/database_workers.h"
+#include "util/commit_action.h"
+#include "util/latch_sleep.h"
+#include "util/monotonic.h"
+
+#include "access/heapam.h"
+#include "access/xlog.h"
+#include "executor/tuptable.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+
+#define WAIT_US 2000000
+#define POLL_MS 2
+
+/* The first column of each table is the key that it is searched by. */
+enum
+{
+	MARK_NODE_ID = 2,
+	MARK_RUN,
+	MARK_TIMELINE,
+	MARK_EPOCH,
+	RESET_EPOCH = 2
+};
+
+typedef void (*RowVisitor)(TupleTableSlot *row, void *result);
+
+/* ---- reading ---- */
+
+static Oid find_table(const char *name)
+{
+	return get_relname_relid(name, nodedb_schema_oid());
+}
+
+/* This bypasses the transaction's snapshot and waits for no other node. An old extension has no rows. */
+static void visit_rows(const char *name, Oid equality, Datum value, RowVisitor visit, void *result)
+{
+	Oid relid = find_table(name);
+	Relation table;
+	ScanKeyData key;
+	TableScanDesc scan;
+	TupleTableSlot *row;
+
+	if (!OidIsValid(relid) || (table = try_table_open(relid, AccessShareLock)) == NULL)
+		return;
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, equality, value);
+	scan = heap_beginscan(table, SnapshotSelf, 1, &key, NULL, SO_TYPE_SEQSCAN);
+	row = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsBufferHeapTuple);
+	while (heap_getnextslot(scan, ForwardScanDirection, row))
+		visit(row, result);
+	ExecDropSingleTupleTableSlot(row);
+	heap_endscan(scan);
+	table_close(table, AccessShareLock);
+}
+
+static Datum read_column(TupleTableSlot *row, int column)
+{
+	bool is_null;
+
+	return slot_getattr(row, column, &is_null);
+}
+
+static void read_reset(TupleTableSlot *row, void *epoch)
+{
+	*(int64 *) epoch = Max(*(int64 *) epoch, DatumGetInt64(read_column(row, RESET_EPOCH)));
+}
+
+int64 page_marks_last_reset(uint64 table)
+{
+	int64 epoch = 0;
+
+	visit_rows("page_resets", F_INT8EQ, UInt64GetDatum(table), read_reset, &epoch);
+	return epoch;
+}
+
+static void read_mark(TupleTableSlot *row, void *marks)
+{
+	PageMark *mark = palloc(sizeof(PageMark));
+
+	*mark = (PageMark){.node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
+					   .run = DatumGetInt64(read_column(row, MARK_RUN)),
+					   .timeline = DatumGetUInt32(read_column(row, MARK_TIMELINE)),
+					   .epoch = DatumGetInt64(read_column(row, MARK_EPOCH))};
+	*(List **) marks = lappend(*(List **) marks, mark);
+}
+
+List *page_marks_covering(uint32 role, int64 epoch)
+{
+	List *marks = NIL;
+	ListCell *cell;
+
+	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) role), read_mark, &marks);
+	foreach (cell, marks)
+		if (((PageMark *) lfirst(cell))->epoch < epoch)
+		{
+			pfree(lfirst(cell));
+			marks = foreach_delete_current(marks, cell);
+		}
+	return marks;
+}
+
+static bool has_own_mark(uint32 role, int64 epoch)
+{
+	List *marks = page_marks_covering(role, epoch);
+	const ListCell *cell;
+	bool is_found = false;
+
+	foreach (cell, marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		is_found |= mark->node == nodedb_shared->self && mark->run == size_notes_run();
+	}
+	list_free_deep(marks);
+	return is_found;
+}
+
+/* ---- marking (invariant 2) ---- */
+
+static SizeNoteKey request_key(uint32 role)
+{
+	return (SizeNoteKey){MyDatabaseId, role, SIZE_NOTE_UNMARKED};
+}
+
+/* Returns the role's open request, whose time is 0 if there is none or the mark has been written. */
+static SizeNote review_request(uint32 role)
+{
+	SizeNote request = size_notes_get(request_key(role));
+
+	if (request.time_us == 0 || !has_own_mark(role, request.stamp))
+		return request;
+	size_notes_remove(request_key(role), request);
+	return (SizeNote){0};
+}
+
+static bool can_commit(void)
+{
+	return serving_reason_is_healthy(serving_check().reason);
+}
+
+void page_marks_require(uint32 role, int64 epoch)
+{
+	SizeNote request;
+
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
+		has_own_mark(role, epoch) || !OidIsValid(find_table("page_marks")))
+		return;
+	size_notes_merge(request_key(role), monotonic_us(), epoch);
+	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	/* The time runs from the first request, so a node that cannot write delays a role only once. */
+	while ((request = review_request(role)).time_us != 0 && can_commit() &&
+		   monotonic_us() < request.value + WAIT_US)
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
+}
+
+static void write_mark(uint32 role, int64 epoch)
+{
+	const Argument *mark =
+		ARGUMENTS(ARGUMENT_INT4((int32) role), ARGUMENT_INT4((int32) nodedb_shared->self),
+				  ARGUMENT_INT8(size_notes_run()), ARGUMENT_INT4((int32) GetWALInsertionTimeLine()),
+				  ARGUMENT_INT8(Max(epoch, GetCurrentTimestamp())));
+
+	internal_run(
+		"INSERT INTO nodedb.page_marks AS m VALUES ($1, $2, $3, $4, $5)"
+		" ON CONFLICT (role_key, node_id, run) DO UPDATE SET epoch = greatest(m.epoch, $5)",
+		mark);
+	/* Of the runs that have ended, the one that covers most stands for all. */
+	internal_run("DELETE FROM nodedb.page_marks m USING nodedb.page_marks kept"
+				 " WHERE (m.role_key, m.node_id, kept.role_key, kept.node_id) = ($1, $2, $1, $2)"
+				 " AND $3 NOT IN (m.run, kept.run) AND m.timeline = kept.timeline"
+				 " AND m.epoch < kept.epoch",
+				 mark);
+}
+
+static void write_requested_marks(void *roles)
+{
+	const ListCell *cell;
+
+	foreach (cell, (List *) roles)
+		write_mark(lfirst_oid(cell), size_notes_get(request_key(lfirst_oid(cell))).stamp);
+}
+
+/* A request ends only when its mark is visible, because this transaction may still fail. */
+bool page_marks_write(void)
+{
+	List *roles = size_notes_unmarked_roles();
+	ListCell *cell;
+
+	foreach (cell, roles)
+		if (review_request(lfirst_oid(cell)).time_us == 0)
+			roles = foreach_delete_current(roles, cell);
+	if (roles == NIL || !OidIsValid(find_table("page_marks")))
+		return true;
+	if (can_commit())
+		session_internal(write_requested_marks, roles);
+	return false;
+}
+
+/* ---- resets (invariant 3) ---- */
+
+static void do_nothing(void *arg)
+{
+}
+
+void page_marks_reset(uint64 table, Oid row_type)
+{
+	internal_run("INSERT INTO nodedb.page_resets AS r SELECT $1, greatest($2, max(epoch) + 1), $3,"
+				 " now() FROM nodedb.page_marks ON CONFLICT (table_key) DO UPDATE"
+				 " SET epoch = greatest(excluded.epoch, r.epoch + 1), reset_at = now()",
+				 ARGUMENTS(ARGUMENT_INT8((int64) table), ARGUMENT_INT8(GetCurrentTimestamp()),
+						   ARGUMENT_OID(row_type)));
+	if (commit_action_is_set())
+		return;
+	commit_action_set(do_nothing, NULL, true);
+	/* The table of a newer reset may belong to a transaction that is still open. */
+	internal_run("DELETE FROM nodedb.page_resets WHERE row_type <> 0 AND reset_at < now() -"
+				 " interval '1 day' AND NOT EXISTS"
+				 " (SELECT FROM pg_catalog.pg_type WHERE oid = row_type)",
+				 NULL);
+}
