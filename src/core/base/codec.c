@@ -175,12 +175,12 @@ uint64_t nd_read_varint(NdReader *r)
 {
 	uint64_t	v = 0;
 
-	for (int i = 0; i < VARINT_BYTES_MAX; i++)
+	if (r->p != r->end && !r->failed && *r->p < 0x80)
+		return *r->p++;
+	for (int i = 0; i < VARINT_BYTES_MAX && r->p != r->end && !r->failed; i++)
 	{
-		const uint8_t *p = nd_read_bytes(r, 1);
+		const uint8_t *p = r->p++;
 
-		if (p == NULL)
-			return 0;
 		/* the tenth byte holds the 64th bit only; a last byte of zero is an overlong form */
 		if ((i == VARINT_BYTES_MAX - 1 && *p > 1) || (i > 0 && *p == 0))
 			break;
