@@ -3,8 +3,11 @@
  */
 #include "progress.h"
 
-#include "member_health.h"
+#include "../core/base/mutant.h"
 
+#define RECENT_MS 700  /* a member reports about every 200 ms */
+#define LATELY_MS 3000 /* a lossy link can delay reports for that long */
+#define FAR_BEHIND_MS 3000
 #define STEP_MS_MAX 400		   /* a longer gap is a pause of this process, and proves nothing */
 #define ALLOWANCE_MS_MAX 10000 /* for finishing a long step later than the peers */
 #define SLOWER_TIMES 10
@@ -19,9 +22,42 @@ static uint64_t min_ms(uint64_t a, uint64_t b)
 	return a < b ? a : b;
 }
 
+/* The members' clocks may differ, so a report's age counts from when this node first saw it. */
+ProgressPeer progress_describe_peer(ProgressReports *reports, NdNodeId node,
+									const MemberHealth *health, bool is_connected, bool rates_links,
+									uint64_t now_ms)
+{
+	uint32_t reason = member_health_reason(health);
+	bool healthy;
+
+	if (reports->node != node)
+		*reports = (ProgressReports){.node = node};
+	if (health->said.sent != reports->sent)
+		reports->seen_ms = now_ms;
+	reports->sent = health->said.sent;
+	/* An older version does not report its progress. */
+	healthy = is_connected && health->known && health->said.serving != 0 &&
+			  now_ms < reports->seen_ms + RECENT_MS && serving_reason_is_healthy(reason);
+	if (healthy && rates_links)
+	{
+		reports->was_healthy_until_ms = now_ms + LATELY_MS;
+		reports->flawed_link_count = health->said.flawed_links;
+	}
+	return (ProgressPeer){.healthy = healthy,
+						  .ready = reason == SERVING_READY,
+						  .catch_up_ms = health->said.catch_up_ms,
+						  .flush_us = health->said.disk_us,
+						  .stored = health->said.reached,
+						  .unreached_group_count = health->said.unreached_groups,
+						  .link_is_poor = health->link_is_poor,
+						  .was_healthy = now_ms < reports->was_healthy_until_ms,
+						  .flawed_link_count = reports->flawed_link_count};
+}
+
 static bool is_current(const ProgressPeer *peer)
 {
-	return peer->healthy && peer->catch_up_ms < HEALTH_CAUGHT_UP_MS;
+	return peer->healthy &&
+		   (peer->catch_up_ms < HEALTH_CAUGHT_UP_MS || MUTANT(PROGRESS_IGNORES_PEER_BACKLOG));
 }
 
 static bool is_ahead(const ProgressSample *s, const ProgressPeer *peer, Trouble trouble)
@@ -195,6 +231,22 @@ static bool still_struggles(const Progress *p, const ProgressSample *s)
 		   p->waits[TROUBLE_SLOW_LOG].since_ms != 0;
 }
 
+/*
+ * The node returns to service only when it has nearly caught up, so that it does not flap. A peer with
+ * the same backlog can seem current just after a batch, so the time counts as in invariant 1.
+ */
+static void measure_backlog(Progress *p, const ProgressSample *s)
+{
+	if (s->catch_up_ms <= FAR_BEHIND_MS || s->applier_is_stuck || !s->other_is_current)
+		p->backlog_since_ms = 0;
+	else if (p->backlog_since_ms == 0)
+		p->backlog_since_ms = s->now_ms;
+	p->far_behind |= p->backlog_since_ms != 0 && s->now_ms - p->backlog_since_ms >= FAR_BEHIND_MS;
+	/* A node that was sick may have a backlog when its trouble ends. */
+	p->far_behind |= p->trouble != TROUBLE_NONE;
+	p->far_behind &= s->catch_up_ms >= HEALTH_CAUGHT_UP_MS && s->other_is_current;
+}
+
 void progress_step(Progress *p, const ProgressSample *s)
 {
 	bool was_sick = p->trouble != TROUBLE_NONE;
@@ -211,7 +263,17 @@ void progress_step(Progress *p, const ProgressSample *s)
 	if (trouble != TROUBLE_NONE || (was_sick && still_struggles(p, s)))
 		p->troubled_ms = s->now_ms;
 	if (trouble == TROUBLE_NONE && was_sick && s->now_ms < p->troubled_ms + p->hold_ms &&
-		p->peers_are_current)
+		p->peers_are_current && !MUTANT(PROGRESS_RETURNS_AT_ONCE))
 		trouble = TROUBLE_RECOVERING;
 	p->trouble = trouble;
+	measure_backlog(p, s);
+}
+
+ServingReason progress_serving_reason(const Progress *p)
+{
+	if (p->trouble == TROUBLE_FLUSH)
+		return SERVING_NOT_APPLYING;
+	if (p->trouble == TROUBLE_UNREACHED)
+		return SERVING_NO_LEADER;
+	return p->far_behind || p->trouble != TROUBLE_NONE ? SERVING_BEHIND : SERVING_READY;
 }

@@ -11,8 +11,7 @@
 #ifndef ND_PROGRESS_H
 #define ND_PROGRESS_H
 
-#include <stdbool.h>
-#include <stdint.h>
+#include "member_health.h"
 
 #define PROGRESS_OUTPACED_MS 2000 /* for which most peers must have been ahead */
 #define PROGRESS_STALLED_MS 3000  /* for which one ready peer must have been ahead */
@@ -60,6 +59,8 @@ typedef struct ProgressSample
 	uint64_t backlog;		/* the commits that wait to be applied */
 	bool applying;
 	uint32_t catch_up_ms;
+	bool applier_is_stuck;
+	bool other_is_current; /* another member is ready, and has last reported no backlog */
 	uint32_t unreached_group_count;
 	const ProgressPeer *peers; /* including those that are down */
 	uint32_t peer_count;
@@ -87,6 +88,7 @@ typedef struct Progress
 	bool outpaced;			/* the result: most peers do not have that trouble */
 	bool peers_are_current; /* the result: most peers are healthy and have no backlog */
 	uint32_t wait_ms;		/* the result: the age of the oldest work that makes no progress */
+	bool far_behind;		/* the result: it has a long backlog, and another member has none */
 
 	ProgressWait waits[TROUBLE_RECOVERING];
 	uint64_t sampled_ms;
@@ -95,13 +97,31 @@ typedef struct Progress
 	uint64_t poor_links_ms; /* when most links were last poor */
 	uint64_t troubled_ms;	/* the last sign of trouble while the node was sick */
 	uint64_t hold_ms;
+	uint64_t backlog_since_ms; /* 0: the backlog is not long */
 } Progress;
+
+/* What this node remembers of one peer's reports. It starts zeroed. */
+typedef struct ProgressReports
+{
+	NdNodeId node;
+	uint64_t sent;	  /* of the last report, by the peer's clock */
+	uint64_t seen_ms; /* when this node first saw that report */
+	uint64_t was_healthy_until_ms;
+	uint32_t flawed_link_count;
+} ProgressReports;
+
+/* Call this for each sample. Releases before 0.7 do not rate their links. */
+ProgressPeer progress_describe_peer(ProgressReports *reports, NdNodeId node,
+									const MemberHealth *health, bool is_connected, bool rates_links,
+									uint64_t now_ms);
 
 /* Take a sample and update the results. Call it at least five times per second. */
 void progress_step(Progress *p, const ProgressSample *sample);
 
+/* The reason that the results give for not serving, or SERVING_READY. */
+ServingReason progress_serving_reason(const Progress *p);
+
 /* This node's ProgressSample.stored (member_health.c). */
-struct Node;
-uint64_t node_stored_position(const struct Node *n);
+uint64_t node_stored_position(const Node *n);
 
 #endif

@@ -63,8 +63,9 @@ static void hand_over(Node *n, const char *why)
 void node__space_ticks(Node *n)
 {
 	bool		full = store_full(n->store);
-	bool		idle = node__is_idle(n) || n->health.reason == SERVING_NOT_APPLYING;
-	bool		behind = n->health.reason == SERVING_BEHIND;
+	uint32_t	reason = MUTANT(PROGRESS_SICK_NODE_LEADS) ? SERVING_READY : n->health.reason;
+	bool		idle = node__is_idle(n) || reason == SERVING_NOT_APPLYING;
+	bool		behind = reason == SERVING_BEHIND;
 	bool		due = n->tick % (n->config.election_ticks + 1) == 0;	/* as in node__balance() */
 	bool		must_not_lead;
 	bool		news;

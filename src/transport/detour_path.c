@@ -13,6 +13,8 @@
  */
 #include "detour_internal.h"
 
+#include "../core/base/mutant.h"
+
 #include <stdio.h>
 
 #define PROBES_MAX 3	 /* third nodes that are tried at a time */
@@ -189,7 +191,7 @@ static void send_probes(Detour *d, DetourPeer *peer)
 	peer->probe_tick = d->tick + (is_long_gone ? d->config.stall_ticks : detour__ping_ticks(d));
 	if (peer->is_linked)
 		send_probe(d, peer, peer->id);
-	if (is_searching && !peer->is_refused)
+	if (is_searching && !peer->is_refused && !MUTANT(DETOUR_NEVER_TAKEN))
 		probe_detours(d, peer);
 }
 

@@ -11,7 +11,7 @@ import fnmatch
 
 # These must take at most ten minutes on two cores, including the build.
 QUICK = (
-    "lint", "unit *", "corpus *", "trace", "explore", "sim seeds 2000000..*", "pg installcheck",
+    "lint", "unit *", "corpus *", "trace", "explore", "sim seeds 2049*", "pg installcheck",
     "isolation", "cluster 010_*", "cluster 012_*", "cluster 015_*", "cluster 020_*",
     "cluster 030_partition.py", "cluster 040_join.py", "cluster 055_*", "cluster 090_*",
     "cluster 150_*", "cluster 165_*", "cluster 180_*", "cluster 185_*", "cluster 230_prepared.py",

@@ -509,7 +509,7 @@ static void start(Sim *s, Client *c)
 	Host	   *h;
 	NdGroupId	group = 0;
 
-	c->probe = s->phase == PHASE_HEAL;
+	c->probe = s->phase == PHASE_HEAL && !lasting_has_load(s);
 	if (c->probe)
 		h = c == s->clients ? choose_probe(s, &group) : NULL;
 	else
@@ -901,6 +901,13 @@ void clients_init(Sim *s)
 {
 	for (uint32_t i = 0; i < s->o.clients; i++)
 		wake(s, &s->clients[i], sim_spread(&s->client_rng, s->o.think_us + 100 * SIM_MS));
+}
+
+void clients_resume(Sim *s)
+{
+	for (Client *c = s->clients; c < s->clients + s->o.clients; c++)
+		if (c->state == CLIENT_IDLE)
+			finish(s, c);
 }
 
 void clients_heal(Sim *s)

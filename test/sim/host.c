@@ -114,7 +114,7 @@ static void schedule_apply(Host *h)
 	if (h->apply_scheduled || h->applied_tickets == h->n_tickets || h->quarantined)
 		return;
 	h->apply_scheduled = true;
-	sim_post(h->sim, sim_spread(&h->sim->rng, h->sim->o.apply_us), EV_APPLY, h->id, 0, 0);
+	sim_post(h->sim, lasting_apply_us(h, sim_spread(&h->sim->rng, h->sim->o.apply_us)), EV_APPLY, h->id, 0, 0);
 }
 
 static void apply_some(Host *h)
@@ -136,6 +136,7 @@ static void apply_some(Host *h)
 		}
 		t.honours = h->honours;
 		h->tickets[h->applied_tickets++] = t;
+		h->health.turn++;
 		for (uint32_t i = 0; i < t.n; i++)
 		{
 			TicketPart	p = t.parts[i];
@@ -590,6 +591,7 @@ void host_start(Host *h)
 	h->lease_rate = 955 + (uint32_t) (nd_checksum(&h->incarnation, sizeof h->incarnation, h->id) % 91);
 	h->counter = 0;
 	h->idle_rounds = 0;
+	h->health = (HostHealth) {.reason = SERVING_STARTING};
 	h->linger_end = 0;
 	h->work_scheduled = h->disk_scheduled = h->apply_scheduled = false;
 	memset(h->told, 0, sizeof h->told);
@@ -820,6 +822,8 @@ static void look_after(Host *h)
 			delay += sim_spread(&s->rng, 3 * SIM_S);
 		h->disk_scheduled = true;
 		h->disk_done_us = s->now + delay;
+		h->health.flush_began_us = s->now;
+		h->health.flush_bytes = bytes;
 		sim_post(s, delay, EV_DISK, h->id, 0, 0);
 	}
 }
@@ -837,6 +841,7 @@ static void tick(Host *h)
 		h->ticks++;
 		detours_tick(h);
 		node_tick(h->node);
+		health_tick(h);
 	}
 }
 
@@ -864,6 +869,7 @@ void host_event(Host *h, const SimEvent *e)
 			if (h->disk_armed && memvfs_count(h->disk, MEMVFS_SYNC) > h->sync_fails_at && ++h->flushes_since_failure > 1)
 				sim_fail(s, "failed sync", "node %u flushes again though a sync of its log failed", h->id);
 			memvfs_complete(h->disk);
+			health_flush_ended(h);
 			host_kick(h);
 			break;
 		case EV_FRAME:

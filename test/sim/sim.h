@@ -14,6 +14,8 @@
 #define ND_SIM_H
 
 #include "../../src/node/copy_checkpoint.h"
+#include "../../src/core/flow/flow.h"
+#include "../../src/node/progress.h"
 #include "lock_model.h"
 #include "memvfs.h"
 
@@ -397,6 +399,23 @@ typedef struct SimTransport
 	bool		known[SIM_NODES_MAX];
 } SimTransport;
 
+/* What the raft worker measures (health.c). It starts zeroed in each life. */
+typedef struct HostHealth
+{
+	bool		caught_up;
+	ServingReason reason;
+	Progress	progress;
+	ProgressReports reports[SIM_NODES_MAX];
+	FlowBacklog backlog;
+	uint64_t	turn;			/* the number of applied tickets */
+	uint64_t	samples;
+	uint64_t	flush_began_us;
+	uint64_t	flush_bytes;
+	uint64_t	smooth_flush_us;
+	uint64_t	last_flush_us;
+	uint32_t	slow_flushes;	/* consecutive ones */
+} HostHealth;
+
 struct Host
 {
 	Sim		   *sim;
@@ -430,6 +449,7 @@ struct Host
 	TransportCallbacks link_callbacks;	/* of `transport`: the driver's, or the detour's */
 	Transport  *detour;			/* NULL without lasting faults */
 	SimTransport checked_transport;	/* between the driver and the detour */
+	HostHealth	health;
 	bool		work_scheduled;
 	uint64_t	linger_end;		/* until then a flush waits; 0: none does */
 	bool		disk_scheduled;
@@ -604,14 +624,18 @@ typedef struct Past
 	uint64_t	step_at;		/* it is put back then; and then it has to have found out */
 } Past;
 
-/* Links come first. */
+/* Links come first, and the faults of all nodes last. */
 typedef enum LastingKind
 {
 	LASTING_SILENT_LINK,
 	LASTING_ONE_WAY_LINK,
 	LASTING_CLOSED_LINK,
 	LASTING_STALLED_APPLIER,
+	LASTING_SLOW_APPLIER,
 	LASTING_SLOW_DISK,
+	LASTING_HUNG_DISK,
+	LASTING_ALL_APPLIERS_SLOW,
+	LASTING_ALL_DISKS_SLOW,
 	LASTING_KINDS
 } LastingKind;
 
@@ -629,6 +653,8 @@ typedef struct Lasting
 	uint64_t	progress_us;	/* when the last probe committed */
 	uint32_t	probes;			/* the number of bits in Sim.probed, and Sim.reads, at that time */
 	uint64_t	reads;
+	uint64_t	step_us;		/* what a slow applier or disk needs for a batch */
+	uint32_t	departures[SIM_NODES_MAX];	/* from service, since the episode began */
 } Lasting;
 
 struct Sim
@@ -716,7 +742,7 @@ typedef enum TraceOp
 	T_TICK, T_WORK, T_SEND, T_DROP, T_FRAME, T_PEER_UP, T_PEER_DOWN, T_DISK, T_DELIVER, T_REFUSE, T_APPLY, T_DURABLE, T_START, T_CRASH,
 	T_PAUSE, T_BLOCK, T_UNBLOCK, T_BREAK, T_FSYNC_ERROR, T_PROPOSE, T_PROPOSE_FAILED, T_FORGET, T_READ, T_READ_DONE, T_ACK, T_ADD, T_REMOVE,
 	T_TRANSFER, T_LATE, T_LEADER, T_NODE_FAILED, T_PHASE, T_LOG, T_AUDIT, T_INJURY, T_GIVE_UP, T_FULL, T_SPACE, T_CLOCK, T_COPY,
-	T_SEED, T_EXCHANGE, T_PLANT, T_GROW, T_DISPUTED, T_QUARANTINE, T_PUT_BACK, T_LASTING, T_LASTING_END
+	T_SEED, T_EXCHANGE, T_PLANT, T_GROW, T_DISPUTED, T_QUARANTINE, T_PUT_BACK, T_LASTING, T_LASTING_END, T_SERVING
 } TraceOp;
 
 /* What all runs of this process met. */
@@ -856,6 +882,7 @@ void		clients_granted(Host *h, NdGroupId group, uint64_t index, TxnId txn);
 void		clients_failed(Host *h, NdGroupId group, TxnId txn, EntryKind kind, NodeOutcome outcome, NdStatus reason);
 void		clients_read_done(Host *h, NdGroupId group, uint64_t token, NdStatus status, uint64_t index);
 bool		clients_settled(const Sim *s, char *why, size_t why_len);
+void		clients_resume(Sim *s);	/* wake those that clients_heal() has stopped */
 void		clients_heal(Sim *s);		/* from now on only one client works: it probes every node and group once */
 NdBlob	   *clients_encode(EntryKind kind, uint16_t flags, TxnId txn, uint64_t base, EntryKey *keys, uint32_t n_keys,
 						   const uint64_t *chunks, uint32_t n_chunks, const SimPair *pairs, uint32_t n_pairs, NdGroupId group, const SimReads *reads, uint32_t pad, uint32_t honours);
@@ -900,6 +927,12 @@ void		detours_host_stopped(Host *h);
 void		detours_tick(Host *h);
 uint32_t	detours_silence_ticks(const Sim *s);
 
+/* ---- health.c ---- */
+void		health_tick(Host *h);
+void		health_flush_ended(Host *h);
+bool		health_is_sick(const Host *h);	/* as its own measure says */
+uint64_t	health_sim_us(const Sim *s, uint64_t server_ms);	/* the virtual time that stands for a server's */
+
 /* ---- lasting.c ---- */
 void		lasting_choose(SimOptions *o, uint64_t seed);
 void		lasting_chaos(Sim *s);	/* regularly during the chaos, and at its end */
@@ -907,6 +940,9 @@ bool		lasting_begin(Sim *s);	/* the cluster has settled. false: no episode is le
 void		lasting_watch(Sim *s);	/* regularly during an episode */
 bool		lasting_is_sick(const Host *h);
 bool		lasting_stalls_applier(const Host *h);
+uint64_t	lasting_apply_us(const Host *h, uint64_t usual_us);
+bool		lasting_has_load(const Sim *s);	/* all clients work, although the cluster has healed */
+void		lasting_serving_changed(Host *h, bool was_sick);
 uint64_t	lasting_flush_us(const Host *h, uint64_t usual_us);
 bool		lasting_wants_read(const Sim *s);	/* before the next probe */
 bool		lasting_keeps_locks(const Sim *s);	/* this run's broken link is no excuse for a lost lock */

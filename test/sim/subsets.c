@@ -118,6 +118,16 @@ static void take_snapshot(Server *s)
 	server_take_snapshot(s, &groups);
 }
 
+void server_read(Server *s, NdGroupId group)
+{
+	World *w = s->world;
+
+	if (w->read_count == SUBSETS_READS_MAX)
+		return;
+	w->reads[w->read_count] = (WorldRead){group, ++w->clock, 0};
+	(void) node_read(s->node, group, w->read_count++, DEADLINE_TICKS);
+}
+
 void world_run_clients(World *w)
 {
 	Server *s = pick_running(w);
@@ -131,11 +141,8 @@ void world_run_clients(World *w)
 				   first < groups && world_chance(w, 400) ? world_pick(w, first + 1, groups) : 0);
 	if (!w->large && world_chance(w, 300))
 		take_snapshot(s);
-	if (w->read_count == SUBSETS_READS_MAX)
-		return;
-	first = world_pick(w, 1, groups);
-	w->reads[w->read_count] = (WorldRead){first, ++w->clock, 0};
-	(void) node_read(s->node, first, w->read_count++, DEADLINE_TICKS);
+	if (w->read_count < SUBSETS_READS_MAX)
+		server_read(s, world_pick(w, 1, groups));
 }
 
 /* ---- faults and the operator ---- */
@@ -172,6 +179,8 @@ static void inject_faults(World *w)
 		note_event(w, "cut", s->id, other, 0);
 		(void) loopback_cut(w->hub, s->id, other, true);
 	}
+	else if (other != s->id && w->has_detours && world_chance(w, 10))
+		world_break_link(w, s->id, other);
 }
 
 static uint32_t count_staying(const World *w)
@@ -277,8 +286,10 @@ void world_tick(World *w)
 
 		if (s->node == NULL && !s->gone && (w->calm || s->starts_at <= w->tick))
 			server_start(s);
-		if (is_running(s))
-			node_tick(s->node);
+		if (!is_running(s))
+			continue;
+		server_tick_transport(s);
+		node_tick(s->node);
 	}
 	for (int round = 0; round < ROUNDS; round++)
 		for (NdNodeId id = 1; id <= w->last_id && !w->failed; id++)
@@ -410,7 +421,7 @@ void world_probe_groups(World *w)
 }
 
 /* Without this, the checks of snapshots could pass because none is ever taken. */
-static void probe_snapshot(World *w)
+void world_probe_snapshot(World *w)
 {
 	SnapshotGroups groups = {0};
 	const WorldSnapshot *last = NULL;
@@ -448,11 +459,14 @@ static void run_small(World *w)
 	}
 	note_event(w, "calm", 0, 0, 0);
 	w->calm = true;
+	world_repair_link(w);
 	heal_network(w);
 	world_settle(w);
 	if (!w->failed)
 		world_probe_groups(w);
-	probe_snapshot(w);
+	world_probe_snapshot(w);
+	if (w->has_detours)
+		world_run_link_episodes(w);
 }
 
 static bool is_healing_run(const World *w)
@@ -503,6 +517,7 @@ bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_
 	w->seed = seed;
 	w->print = print;
 	w->large = seed >= SUBSETS_LARGE_SEED_FIRST;
+	w->has_detours = seed / SUBSETS_DETOUR_BLOCK % 2 == 1;
 	create_world(w);
 	if (w->large)
 		world_run_large(w);

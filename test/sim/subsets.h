@@ -10,6 +10,7 @@
  *   subsets_checks.c      the oracle
  *   subsets_snapshots.c   cluster snapshots and their checks
  *   subsets_healing.c     the runs in which the cluster moves replicas by itself
+ *   subsets_links.c       detours, and links that stay broken
  *   subsets_large.c       the run with 50 nodes and 256 groups
  */
 #ifndef ND_SIM_SUBSETS_H
@@ -25,6 +26,7 @@
 #define SUBSETS_SEED_FIRST UINT64_C(2000000)
 #define SUBSETS_HEALING_SEED_FIRST UINT64_C(2900000)
 #define SUBSETS_LARGE_SEED_FIRST UINT64_C(3000000) /* 50 nodes and 256 groups, without faults */
+#define SUBSETS_DETOUR_BLOCK 50000 /* every second block of so many seeds has detours */
 #define SUBSETS_SEED_LAST UINT64_C(3000099)
 
 #define SUBSETS_NODES_MAX 50
@@ -76,7 +78,8 @@ typedef struct Server
 	NodeSnapshots *snapshots;
 	uint64_t open_snapshots[SUBSETS_OPEN_MAX]; /* their numbers; 0: unused */
 	Transport *transport;
-	uint64_t frames; /* sent and received */
+	TransportCallbacks link_callbacks; /* with detours: those of the detour */
+	uint64_t frames;				   /* sent and received */
 	Tables tables[SUBSETS_GROUPS_MAX + 1];
 	Tables durable[SUBSETS_GROUPS_MAX + 1];
 	ServerTicket tickets[SUBSETS_TICKETS_MAX]; /* a ring */
@@ -132,6 +135,15 @@ typedef struct GroupHistory
 	uint32_t capacity;
 } GroupHistory;
 
+/* A link that stays broken until world_repair_link(). */
+typedef struct BrokenLink
+{
+	NdNodeId from; /* 0: none is */
+	NdNodeId to;
+	bool is_one_way;
+	uint64_t closes_at; /* until this tick it is only silent */
+} BrokenLink;
+
 struct World
 {
 	uint64_t seed;
@@ -147,6 +159,8 @@ struct World
 	uint32_t groups;  /* the most that any node has */
 	NdNodeId last_id; /* given so far */
 	LoopbackHub *hub;
+	bool has_detours;
+	BrokenLink broken;
 	Server servers[SUBSETS_NODES_MAX + 1];
 	uint64_t txn_count;
 	WorldTxn txns[SUBSETS_TXNS_MAX + 1]; /* by counter, from 1 */
@@ -180,12 +194,27 @@ void world_run_clients(World *w);
 void world_settle(World *w);
 /* Every group must accept a write through a node of any kind. */
 void world_probe_groups(World *w);
+/* A snapshot must have all groups. */
+void world_probe_snapshot(World *w);
 /* `second` is 0, or a higher group than `first`. */
 void server_propose(Server *s, NdGroupId first, NdGroupId second);
+/* Begin a strong read. */
+void server_read(Server *s, NdGroupId group);
 
 /* ---- subsets_healing.c ---- */
 
 void world_run_healing(World *w);
+
+/* ---- subsets_links.c ---- */
+
+NdStatus server_create_transport(Server *s, const TransportConfig *config,
+								 const TransportCallbacks *callbacks);
+void server_tick_transport(Server *s);
+/* Make the link silent, one-way or closed, instead of the one that is broken now. */
+void world_break_link(World *w, NdNodeId from, NdNodeId to);
+void world_repair_link(World *w);
+/* In a settled cluster, break one link after another, and check that all work continues. */
+void world_run_link_episodes(World *w);
 
 /* ---- subsets_large.c ---- */
 

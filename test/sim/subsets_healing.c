@@ -178,6 +178,15 @@ static void check_sources(Healing *h, NdGroupId group, const GroupPlacement *aft
 	}
 }
 
+static bool has_absent_replica(const Healing *h, const GroupPlacement *g)
+{
+	for (uint32_t i = 0; i < g->count; i++)
+		if (!is_up(h, g->replicas[i].node))
+			return true;
+	return false;
+}
+
+/* A replacement does not wait for a planned move. */
 static void check_rate(Healing *h, const Placement *p, NdGroupId group, NodeSet targets)
 {
 	for (NdNodeId id = 1; id <= h->world->last_id; id++)
@@ -185,7 +194,9 @@ static void check_rate(Healing *h, const Placement *p, NdGroupId group, NodeSet 
 		{
 			const PlacedReplica *r = placement_find(&p->groups[other], id);
 
-			if (has_node(targets, id) && other != group && r != NULL && r->stage == PLACED_ADDING)
+			if (has_node(targets, id) && other != group && r != NULL && r->stage == PLACED_ADDING &&
+				(!has_absent_replica(h, &p->groups[group]) ||
+				 has_absent_replica(h, &p->groups[other])))
 				world_fail(h->world, "rate", "node %u gets groups %u and %u", id, group, other);
 		}
 }

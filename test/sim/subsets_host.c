@@ -253,7 +253,7 @@ void server_start(Server *s)
 	node_set_keep_all_data(s->node, s->keep_all_data);
 	node_set_healing(s->node, &w->healing);
 	(void) node_set_zone(s->node, self.zone);
-	require(loopback_create(w->hub, &transport, &calls, &s->transport), "transport");
+	require(server_create_transport(s, &transport, &calls), "transport");
 	node_set_transport(s->node, s->transport);
 	for (NdNodeId id = 1; id <= w->last_id; id++)
 		seeds[id - 1] = server_member(w, id);

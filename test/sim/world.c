@@ -106,6 +106,7 @@ static const struct
 	[T_PUT_BACK] = {"disk put back", {"last"}},
 	[T_LASTING] = {"lasting fault", {"kind", "other"}},
 	[T_LASTING_END] = {"lasting fault ends", {0}},
+	[T_SERVING] = {"serving", {"reason", "trouble", "catch_up_ms", "wait_ms"}},
 	[T_AUDIT] = {"audit", {"group", "index", "disks", "voters"}},
 };
 
@@ -316,7 +317,7 @@ static void phase_event(Sim *s)
 			if (!lasting_begin(s))
 				phase_enter(s, past_begin(s) ? PHASE_PAST : PHASE_DONE);
 			else if (!s->lasting.is_active && s->now >= s->phase_end)
-				sim_fail(s, "detour", "a stream has not returned to its link %.0f s after healing", (double) HEAL_US / SIM_S);
+				sim_fail(s, "return", "a node is still sick, or a stream is still on a detour, %.0f s after healing", (double) HEAL_US / SIM_S);
 		}
 		else if (s->now >= s->phase_end)
 			sim_fail(s, "liveness", "not settled %.0f s after healing: %s", (double) HEAL_US / SIM_S, why);

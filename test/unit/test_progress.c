@@ -239,9 +239,26 @@ static void poor_links_count_only_if_the_peers_have_better_ones(void **state)
 	expect_sickness(TROUBLE_LINKS);
 }
 
+static void a_peer_that_is_briefly_current_makes_no_node_far_behind(void **state)
+{
+	(void) state;
+	sample.catch_up_ms = 5000;
+	for (int i = 0; i < 100; i++)
+	{
+		sample.other_is_current = i % 8 == 0;
+		step();
+		assert_int_equal(progress_serving_reason(&progress), SERVING_READY);
+	}
+	sample.other_is_current = true;
+	for (int i = 0; i <= 3000 / STEP_MS; i++)
+		step();
+	assert_int_equal(progress_serving_reason(&progress), SERVING_BEHIND);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		TEST(a_peer_that_is_briefly_current_makes_no_node_far_behind),
 		TEST(each_trouble_counts_after_two_seconds),
 		TEST(a_node_that_advances_is_not_sick),
 		TEST(only_a_much_slower_applier_is_sick),

@@ -227,6 +227,10 @@
 	X(SEQ_FORGET_EARLY, "a transaction is forgotten when one of its groups has its outcome") \
 	X(SEQ_VOTE_EARLY, "a group votes yes before its marker is certified") \
 	X(SEQ_OUTCOME_UNORDERED, "outcomes are appended though one decided before is missing") \
+	X(PROGRESS_SICK_NODE_LEADS, "a node with a slow disk or a stalled applier keeps its leaderships") \
+	X(PROGRESS_IGNORES_PEER_BACKLOG, "a peer counts as ahead although it has the same trouble") \
+	X(PROGRESS_RETURNS_AT_ONCE, "a sick node is ready again at its first progress") \
+	X(DETOUR_NEVER_TAKEN, "no third node is tried when a link fails") \
 	X(FLOW_WAITS_FOR_SLOWEST, "commits are throttled for the slowest voter instead of the best one") \
 	X(FLOW_WAITS_FOR_STUCK, "commits stay throttled for a voter that applies nothing") \
 	X(FLOW_KEEPS_BACKLOG, "the pace equals the voter's rate, so its backlog never shrinks") \

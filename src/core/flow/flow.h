@@ -56,6 +56,21 @@ double flow_meter_rate(const FlowMeter *m);
 /* For how long the node has been behind without making progress. */
 uint64_t flow_meter_stalled_ms(const FlowMeter *m, uint64_t now_ms);
 
+/* This node's own backlog. Zero-initialized at first. */
+typedef struct FlowBacklog
+{
+	uint32_t catch_up_ms; /* the result: the time that the node needs to apply its backlog */
+	bool is_stuck;		  /* the result: it has applied nothing for FLOW_STUCK_MS */
+
+	FlowMeter meter; /* its unit of work is one entry */
+	uint64_t measured_ms;
+	uint64_t applied;
+	uint64_t committed;
+} FlowBacklog;
+
+/* `applied` is the node's position, and `lag` counts the committed entries after it. */
+void flow_backlog_note(FlowBacklog *b, uint64_t now_ms, uint64_t applied, uint64_t lag);
+
 /* ---- control.c ---- */
 
 /* What this node has delivered up to some moment. A move makes the position jump. */

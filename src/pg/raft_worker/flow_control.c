@@ -9,20 +9,14 @@
 #include "state/member/serving.h"
 #include "state/commit/throttle.h"
 
-#define MEASURE_EVERY_MS 100
-
 static FlowControl control;
 static FlowPoint delivered;
 
 static struct
 {
-	FlowMeter meter; /* its unit of work is one entry */
+	FlowBacklog backlog;
 	uint64 turn;
 	uint64 applied;
-	uint64 measured_ms;
-	uint64 measured_applied;
-	uint64 measured_committed;
-	uint32 catch_up_ms;
 } applier;
 
 /* ---- this node as an origin ---- */
@@ -69,7 +63,7 @@ void flow_control_tick(void)
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		reports[i] = report_of_member(i);
 	flow_control_step(&control, delivered, reports, nodedb_shared->n_members, delayed);
-	delayed = throttle_publish(&control, applier.catch_up_ms);
+	delayed = throttle_publish(&control, applier.backlog.catch_up_ms);
 }
 
 /* ---- this node as an applier ---- */
@@ -88,39 +82,20 @@ static void update_applied(void)
 		applier.applied += nodedb_watermark(g);
 }
 
-static void measure_applier(uint64 now_ms, uint64 lag)
-{
-	double rate;
-	double catch_up_ms;
-
-	flow_meter_note(&applier.meter, now_ms, (double) (applier.applied - applier.measured_applied),
-					lag > 0 && applier.applied < applier.measured_committed);
-	applier.measured_ms = now_ms;
-	applier.measured_applied = applier.applied;
-	applier.measured_committed = applier.applied + lag;
-	rate = flow_meter_rate(&applier.meter);
-	catch_up_ms = Max(rate > 0 ? (double) lag / rate : 0,
-					  (double) flow_meter_stalled_ms(&applier.meter, now_ms));
-	applier.catch_up_ms = (uint32) Min(catch_up_ms, PG_UINT32_MAX);
-}
-
 void flow_control_fill_report(WireHealth *own)
 {
-	uint64 now_ms = serving_clock_ms();
-
 	update_applied();
-	if (now_ms >= applier.measured_ms + MEASURE_EVERY_MS)
-		measure_applier(now_ms, own->lag);
+	flow_backlog_note(&applier.backlog, serving_clock_ms(), applier.applied, own->lag);
 	own->applied = applier.applied;
-	own->catch_up_ms = applier.catch_up_ms;
+	own->catch_up_ms = applier.backlog.catch_up_ms;
 }
 
 uint32 flow_control_catch_up_ms(void)
 {
-	return applier.catch_up_ms;
+	return applier.backlog.catch_up_ms;
 }
 
 bool flow_control_applier_is_stuck(void)
 {
-	return flow_meter_stalled_ms(&applier.meter, applier.measured_ms) >= FLOW_STUCK_MS;
+	return applier.backlog.is_stuck;
 }

@@ -3,6 +3,7 @@
  */
 #include "progress_watch.h"
 
+#include "changes.h"
 #include "flow_control.h"
 #include "worker.h"
 
@@ -12,71 +13,34 @@
 #include "state/replica/routes.h"
 #include "stop_event_state.h"
 
-#define RECENT_MS 700  /* a member reports about every 200 ms */
-#define LATELY_MS 3000 /* a lossy link can delay reports for that long */
-
 static Progress progress;
-
-/* The members' clocks may differ, so a report's age counts from when this node first saw it. */
-static bool report_is_recent(uint32 index, uint64 now_ms)
-{
-	static uint64 sent[RAFT_MEMBERS_MAX];
-	static uint64 seen_ms[RAFT_MEMBERS_MAX];
-	const MemberHealth *health = &nodedb_shared->member_health[index].seen;
-
-	if (health->said.sent != sent[index])
-		seen_ms[index] = now_ms;
-	sent[index] = health->said.sent;
-	/* An older version does not report its progress. */
-	return nodedb_shared->member_connected[index] && health->known && health->said.serving != 0 &&
-		   now_ms < seen_ms[index] + RECENT_MS;
-}
-
-/* A peer that runs 0.6 does not rate its links, and they would seem flawless. */
-static void describe_links(ProgressPeer *peer, uint32 index, uint64 now_ms)
-{
-	static struct
-	{
-		NdNodeId node;
-		uint64 until_ms;
-		uint32 flawed_link_count;
-	} lately[RAFT_MEMBERS_MAX];
-	const MemberHealth *health = &nodedb_shared->member_health[index].seen;
-	NdNodeId node = nodedb_shared->members[index].node;
-
-	if (peer->healthy && cluster_runs_0_7())
-	{
-		lately[index].node = node;
-		lately[index].until_ms = now_ms + LATELY_MS;
-		lately[index].flawed_link_count = health->said.flawed_links;
-	}
-	peer->link_is_poor = health->link_is_poor;
-	peer->was_healthy = lately[index].node == node && now_ms < lately[index].until_ms;
-	peer->flawed_link_count = lately[index].flawed_link_count;
-}
 
 static uint32 list_peers(ProgressPeer *peers, uint64 now_ms)
 {
+	static ProgressReports reports[RAFT_MEMBERS_MAX];
+	const NodedbShared *s = nodedb_shared;
 	uint32 count = 0;
 
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+	for (uint32 i = 0; i < s->n_members; i++)
 	{
-		const NodeMember *member = &nodedb_shared->members[i];
-		const MemberHealth *health = &nodedb_shared->member_health[i].seen;
-		uint32 reason = member_health_reason(health);
+		const NodeMember *member = &s->members[i];
 
-		if (member->node == nodedb_shared->self || (member->role != RAFT_VOTER && !member->learns))
+		if (member->node == s->self || (member->role != RAFT_VOTER && !member->learns))
 			continue;
-		peers[count++] = (ProgressPeer){.healthy = report_is_recent(i, now_ms) &&
-												   serving_reason_is_healthy(reason),
-										.ready = reason == SERVING_READY,
-										.catch_up_ms = health->said.catch_up_ms,
-										.flush_us = health->said.disk_us,
-										.stored = health->said.reached,
-										.unreached_group_count = health->said.unreached_groups};
-		describe_links(&peers[count - 1], i, now_ms);
+		peers[count++] =
+			progress_describe_peer(&reports[i], member->node, &s->member_health[i].seen,
+								   s->member_connected[i], cluster_runs_0_7(), now_ms);
 	}
 	return count;
+}
+
+static bool other_member_is_current(void)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (serving_watch_peer_is_ready(i) &&
+			nodedb_shared->member_health[i].seen.said.catch_up_ms <= HEALTH_CAUGHT_UP_MS)
+			return true;
+	return false;
 }
 
 /* A peer that runs 0.6 does not report its count, and would seem to reach every group. */
@@ -115,6 +79,8 @@ void progress_watch_turn(void)
 									.backlog = tickets_end - turn,
 									.applying = turn < tickets_end && !stop_event_holds_process(),
 									.catch_up_ms = flow_control_catch_up_ms(),
+									.applier_is_stuck = flow_control_applier_is_stuck(),
+									.other_is_current = other_member_is_current(),
 									.unreached_group_count = count_unreached_groups(),
 									.peers = peers,
 									.peer_count = list_peers(peers, now_ms)});
