@@ -341,6 +341,26 @@ static void a_replacement_needs_a_majority_and_room(void **state)
 	assert_null(placement_find(&plan.groups[3], 1));
 }
 
+/* Transactions can delay a planned move for ever. */
+static void a_replacement_does_not_wait_for_a_planned_move(void **state)
+{
+	(void) state;
+	start_cluster(3, 0, 4, 3);
+	add_nodes(5, 0);
+	placement_move(&plan.groups[2], 1, 5);
+	(void) finish_moves();
+	make_all_healthy();
+	cluster.nodes[4].usable = false;
+	placement_move_and_pin(&plan.groups[2], 2, 4);
+	lose_node(1);
+	for (int round = 0; round < 2; round++)
+	{
+		assert_true(placement_replace_lost(&plan, &cluster));
+		assert_non_null(placement_find(&plan.groups[3], 4));
+		assert_null(placement_find(&plan.groups[4], 4));
+	}
+}
+
 static void a_move_to_a_full_disk_is_called_off(void **state)
 {
 	(void) state;
@@ -386,6 +406,7 @@ int main(void)
 		cmocka_unit_test(new_nodes_fill_and_no_replica_moves_twice),
 		cmocka_unit_test(a_lost_node_is_replaced_within_its_zone),
 		cmocka_unit_test(a_replacement_needs_a_majority_and_room),
+		cmocka_unit_test(a_replacement_does_not_wait_for_a_planned_move),
 		cmocka_unit_test(a_move_to_a_full_disk_is_called_off),
 		cmocka_unit_test(manual_moves_cause_no_automatic_ones),
 	};

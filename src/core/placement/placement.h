@@ -109,7 +109,7 @@ void placement_rebalance(Placement *p, const PlannerCluster *cluster);
 
 /*
  * The automatic moves. Each call begins only those whose target is loading no other replica, so the
- * caller repeats it as moves finish.
+ * caller repeats it as moves finish. The replacement of a lost replica waits only for another one.
  *
  * placement_replace_lost() moves replicas away from lost nodes, and redirects the moves to an
  * overfilled node. It returns true if it has begun a move or must wait with one.

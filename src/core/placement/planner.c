@@ -24,8 +24,9 @@ typedef struct Planner
 	uint32_t loads[RAFT_MEMBERS_MAX];
 	/* The rest is for automatic moves. */
 	bool is_gradual;
-	bool is_waiting;			 /* a move could not begin yet */
-	bool busy[RAFT_MEMBERS_MAX]; /* the node is the target of a move */
+	bool is_waiting;			  /* a move could not begin yet */
+	bool busy[RAFT_MEMBERS_MAX];  /* the node is the target of a move */
+	bool heals[RAFT_MEMBERS_MAX]; /* and that move is of a group with a lost replica */
 	/* A move from a node with this load waits for the node, so emptier ones must not overtake it. */
 	uint32_t awaited_by[RAFT_MEMBERS_MAX];
 } Planner;
@@ -442,6 +443,14 @@ void placement_rebalance(Placement *p, const PlannerCluster *cluster)
 
 /* ---- automatic moves ---- */
 
+static bool has_lost_replica(const PlannerCluster *cluster, const GroupView *view)
+{
+	for (uint32_t i = 0; i < cluster->count; i++)
+		if (view->stages[i] != 0 && cluster->nodes[i].lost)
+			return true;
+	return false;
+}
+
 /* A group without a majority gives its target nothing to load. */
 static void begin_gradual_plan(Planner *planner, const Placement *p, const PlannerCluster *cluster)
 {
@@ -453,7 +462,12 @@ static void begin_gradual_plan(Planner *planner, const Placement *p, const Plann
 	{
 		view_group(cluster, &p->groups[id], &view);
 		for (uint32_t k = 0; cluster->conditions[id] != GROUP_STOPPED && k < view.count; k++)
-			planner->busy[view.wanted[k]] |= view.stages[view.wanted[k]] == PLACED_ADDING;
+		{
+			if (view.stages[view.wanted[k]] != PLACED_ADDING)
+				continue;
+			planner->busy[view.wanted[k]] = true;
+			planner->heals[view.wanted[k]] |= has_lost_replica(cluster, &view);
+		}
 	}
 }
 
@@ -531,10 +545,11 @@ static bool replace_in_group(Planner *planner, GroupPlacement *g)
 						  : NONE;
 
 		has_work |= to != NONE;
-		if (to == NONE || planner->busy[to])
+		/* Transactions can delay a planned move for ever, so a lost replica does not wait for it. */
+		if (to == NONE || (node->lost ? planner->heals[to] : planner->busy[to]))
 			continue;
 		placement_move(g, node->node, cluster->nodes[to].node);
-		planner->busy[to] = !MUTANT(PLACEMENT_ALL_AT_ONCE);
+		planner->busy[to] = planner->heals[to] = !MUTANT(PLACEMENT_ALL_AT_ONCE);
 		planner->loads[to]++;
 		break;
 	}
