@@ -150,6 +150,22 @@ def full_pools_still_serve_a_second_branch(c):
             admin.result()
 
 
+@test
+def a_transaction_gets_a_branch_if_the_full_pools_wait_for_its_lock(c):
+    prepare(c)
+    make(c, "CREATE TABLE IF NOT EXISTS hot AS SELECT 0 AS n")
+    for lock in "UPDATE hot SET n = n + 1", "SELECT pg_advisory_xact_lock(1)":
+        with Sessions(c) as s:
+            owner = s.on(HERE, "BEGIN; " + lock)
+            waiters = [s.on(HERE, "BEGIN; SELECT ctid FROM a")
+                       for _ in range(len(REPLICAS) * FIRST_BRANCHES)]
+            for waiter in waiters:
+                waiter.connection.send(lock + "; COMMIT")
+            poll("the waits", lambda: all(waiter.waits_shown() for waiter in waiters))
+            owner.run("SELECT FROM a; COMMIT")
+            equal([waiter.outcome() for waiter in waiters], ["ok"] * len(waiters))
+
+
 def lose_branch(c, session):
     (node,) = branch_nodes(c, session)
     c.execute(node, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"

@@ -7,6 +7,7 @@
 
 #include "wait.h"
 
+#include "miscadmin.h"
 #include "utils/timestamp.h"
 
 static void await_collection(void)
@@ -42,4 +43,17 @@ ShownWait *lock_shown_waits(uint32 *count)
 	memcpy(shown, lock_shared->shown, *count * sizeof(ShownWait));
 	LWLockRelease(nodedb_shared->status_lock);
 	return shown;
+}
+
+bool lock_shown_blocks_others(void)
+{
+	uint32 count;
+	ShownWait *shown = lock_shown_waits(&count);
+	bool blocks = false;
+
+	for (uint32 i = 0; i < count; i++)
+		blocks |= shown[i].blocker_node == nodedb_shared->self &&
+				  shown[i].blocker_pid == (uint32) MyProcPid;
+	pfree(shown);
+	return blocks;
 }

@@ -11,5 +11,7 @@
  * nodedb.commit_timeout. There are none while the cluster has no locks.
  */
 extern ShownWait *lock_shown_waits(uint32 *count);
+/* Whether one of those waits is for this backend. */
+extern bool lock_shown_blocks_others(void);
 
 #endif

@@ -12,6 +12,7 @@
 #include "read_internal.h"
 #include "read_partial.h"
 
+#include "locks/shown.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/view.h"
 #include "state/replica/replicas.h"
@@ -167,6 +168,7 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 void read_remote_init(void)
 {
 	remote_view_source = (RemoteViewSource){.encode = encode_snapshot, .can_use = can_use_node};
+	remote_blocks_others = lock_shown_blocks_others;
 }
 
 /*

@@ -49,6 +49,7 @@ struct Link
 	bool has_branch;		 /* a message has arrived */
 	bool awaits_check;
 	bool has_passed_check;
+	bool is_urgent;
 	bool is_spare;
 	bool was_reclaimed;
 	LinkLoss loss; /* 0 while the link works */
@@ -384,7 +385,8 @@ static void send_message(Link *link, const char *data, Size len, bool quiet)
 	unpark_links();
 	if (link->has_ended == NULL && !link->announced)
 		link->announced =
-			send_record(link, LINK_OPEN, count_branches(), &link->open, sizeof(LinkOpen), quiet);
+			send_record(link, LINK_OPEN, link->is_urgent ? RAFT_MEMBERS_MAX : count_branches(),
+						&link->open, sizeof(LinkOpen), quiet);
 	do
 	{
 		Size piece = Min(len - sent, LINK_PIECE_BYTES);
@@ -466,7 +468,7 @@ static Link *add_link(NdNodeId peer, uint64 id)
 	return link;
 }
 
-Link *link_open(NdNodeId node, int wait_ms)
+Link *link_open(NdNodeId node, int wait_ms, bool is_urgent)
 {
 	LinkOpen open = {.database = databases_current_id(),
 					 .pid =
@@ -477,6 +479,7 @@ Link *link_open(NdNodeId node, int wait_ms)
 		add_link(node, ((uint64) nodedb_shared->incarnation << LINK_COUNTER_BITS) + counter);
 
 	link->open = open;
+	link->is_urgent = is_urgent;
 	return link;
 }
 

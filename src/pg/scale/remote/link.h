@@ -16,9 +16,10 @@ typedef struct Link Link;
 
 /*
  * Ask `node` for a branch in the current database. This does not wait: the first message asks. The
- * node refuses the link if it has no free branch within `wait_ms`.
+ * node refuses the link if it has no free branch within `wait_ms`. An urgent link may take any of
+ * the reserved branches.
  */
-extern Link *link_open(NdNodeId node, int wait_ms);
+extern Link *link_open(NdNodeId node, int wait_ms, bool is_urgent);
 
 /*
  * Send a message. Waits only for buffer space, and serves interrupts meanwhile. After an error the

@@ -5,7 +5,7 @@
  * |---|---|
  * | A branch is lost, or its node has dropped the replica | If the transaction has no changes, no open scan and no tuple IDs from the group, the request goes to another replica. Otherwise the group's next use attempts a failover (redo.h), or fails with 40001. COMMIT continues with the last base. |
  * | A request waits on a node that is not ready, or a branch's first request on one that lags | The branch is closed and counts as lost, if all its groups can continue on better nodes. |
- * | A node has no free branch | The replicas are tried in turn, with growing waits. 53300 after nodedb.commit_timeout. |
+ * | A node has no free branch | The replicas are tried in turn, with growing waits. After deadlock_timeout, a transaction that blocks others may take a reserved branch. 53300 after nodedb.commit_timeout. |
  * | A branch that holds nothing stays unused for a second | It ends, and its groups get a new one at their next use. |
  * | No replica can be reached | 57P03 after nodedb.commit_timeout |
  * | An error interrupts a request | The abort cancels it, and its reply is skipped by its number. |
@@ -40,6 +40,7 @@
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "storage/proc.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -104,6 +105,7 @@ typedef struct PlaceSearch
 	TimestampTz began;	/* at the first refusal; 0 before it */
 	List *refused;		/* the nodes that have been tried in this pass */
 	NdNodeId full_node; /* one of them that had no free branch, or 0 */
+	bool is_urgent;		/* other transactions wait for this one */
 } PlaceSearch;
 
 /* All of it is in TopTransactionContext. */
@@ -128,6 +130,7 @@ static NdNodeId tid_nodes[ENTRY_GROUPS_MAX + 1];
 
 int remote_tables_empty = 0;
 void (*remote_on_full_node)(void) = NULL;
+bool (*remote_blocks_others)(void) = NULL;
 
 static bool should_abandon(const Branch *branch);
 
@@ -147,7 +150,7 @@ static Branch *find_branch(NdNodeId node)
 	return NULL;
 }
 
-static Branch *open_branch(NdNodeId node, int wait_ms)
+static Branch *open_branch(NdNodeId node, int wait_ms, bool is_urgent)
 {
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 	Branch *branch = palloc0(sizeof(Branch));
@@ -155,7 +158,7 @@ static Branch *open_branch(NdNodeId node, int wait_ms)
 	current.branches = lappend(current.branches, branch);
 	branch->node = node;
 	branch->level = 1;
-	branch->link = link_open(node, wait_ms);
+	branch->link = link_open(node, wait_ms, is_urgent);
 	MemoryContextSwitchTo(caller);
 	return branch;
 }
@@ -453,7 +456,7 @@ static Branch *choose_branch(NdGroupId group, const PlaceSearch *search)
 					   least.rank > Max(REPLICA_RANK_LAGGING, replicas_rank(search->full_node)))))
 		return NULL;
 	return find_branch(best) != NULL ? find_branch(best)
-									 : open_branch(best, branch_wait_ms(search));
+									 : open_branch(best, branch_wait_ms(search), search->is_urgent);
 }
 
 static void note_refusal(PlaceSearch *search, const Branch *branch)
@@ -466,6 +469,9 @@ static void note_refusal(PlaceSearch *search, const Branch *branch)
 	search->full_node = branch->node;
 	if (remote_on_full_node != NULL)
 		remote_on_full_node();
+	/* The transactions that fill the pools may be waiting for this one. */
+	if (!search->is_urgent && search_duration_ms(search) >= DeadlockTimeout)
+		search->is_urgent = remote_blocks_others();
 }
 
 pg_noreturn static void raise_no_replica(NdGroupId group, const PlaceSearch *search)

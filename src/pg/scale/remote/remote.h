@@ -45,6 +45,8 @@ extern bool remote_has_place(NdGroupId group);
  * yet, because the transactions that have the branches may be waiting for them.
  */
 extern void (*remote_on_full_node)(void);
+/* Whether any process of the cluster waits for a lock of this backend. It may take a round trip. */
+extern bool (*remote_blocks_others)(void);
 
 /*
  * Make the branch apply the group's log up to `index` before it serves this transaction's next
