@@ -8,6 +8,7 @@ import os
 from harness import Cluster, Error, equal, fails, fixture, long_test, main, poll, setup, test
 import pq
 from scenario import local, release, stop_applier, stopped
+from workers import paused
 
 LAGGING = 3
 STALE = "its roles and databases may be out of date"
@@ -105,6 +106,24 @@ def a_ready_node_that_lags_sends_clients_on(c: Cluster) -> None:
         for command in changes("ready"):
             c.execute(1, command)
         check_logins(c, "ready")
+
+
+@long_test
+def a_sick_node_sends_clients_on_whichever_password_they_have(c: Cluster) -> None:
+    c.execute(1, "ALTER ROLE app PASSWORD 'before'")
+    c.wait_caught_up()
+    with paused(c, LAGGING, "applier"):
+        c.execute(1, "INSERT INTO t DEFAULT VALUES")
+        poll("the node to leave service", lambda: local(
+            c, LAGGING, "SELECT reason FROM nodedb.ready()") == "behind")
+        c.execute(1, "ALTER ROLE app PASSWORD 'after'")
+        assert "does not accept new clients" in refusal(c, LAGGING, "user=app password=before")
+        both = dsn(c, [LAGGING, 1], "user=app password=before")
+        assert "password authentication failed" in str(fails("08006", pq.Connection, both))
+        goes_to_node_1(c, "user=app password=after")
+        # The manual admits these sessions to outdated data, and that includes the roles.
+        pq.Connection(dsn(c, [LAGGING], "user=app password=before"
+                          " options='-c nodedb.read_consistency=local'")).close()
 
 
 @test
