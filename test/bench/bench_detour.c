@@ -76,7 +76,10 @@ static void on_peer_up(void *ctx, NdNodeId peer, uint32_t incarnation)
 
 static void connect_end(NdNodeId self, bool has_detour)
 {
-	DetourConfig detour = {15, 100, create_link};
+	DetourConfig detour = {.stall_ticks = 15,
+						   .silence_ticks = 100,
+						   .create_links = create_link,
+						   .instance = UINT32_MAX - self};
 	TransportConfig config = {.self = self, .incarnation = 1};
 	TransportCallbacks callbacks = {.frame = on_frame, .peer_up = on_peer_up};
 	End *end = &ends[self - 1];

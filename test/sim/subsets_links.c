@@ -77,7 +77,10 @@ static NdStatus create_links(const TransportConfig *config, const TransportCallb
 NdStatus server_create_transport(Server *s, const TransportConfig *config,
 								 const TransportCallbacks *callbacks)
 {
-	DetourConfig detour = {STALL_TICKS, SILENCE_TICKS, create_links};
+	DetourConfig detour = {.stall_ticks = STALL_TICKS,
+						   .silence_ticks = SILENCE_TICKS,
+						   .create_links = create_links,
+						   .instance = s->incarnation};
 	ServerConfig own = {*config, s};
 	char error[64];
 
