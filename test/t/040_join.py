@@ -57,6 +57,7 @@ def second_and_third_node_join(c):
 	c.join(2)
 	c.wait_ready()
 	equal(c.add(), 3)
+	equal([i for i in (2, 3) if "applies nothing" in c.log(i)], [], "joining nodes that reported a problem")
 	for i in c:
 		equal(c.value(i, "SELECT count(*) FROM grown"), "1000", "node %d" % i)
 	same_everywhere(c, "grown")

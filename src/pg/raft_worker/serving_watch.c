@@ -30,7 +30,6 @@
 #define CANNOT_APPLY_MS 1000 /* the applier retries an entry that has failed */
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
-#define FAR_BEHIND_MS 3000
 
 /* Whether `condition` has been true at every call for `duration_ms`. */
 static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
@@ -62,10 +61,23 @@ static bool group_is_frozen(void)
 	return nodedb_shared->has_sequencer && nodedb_shared->sequencer.frozen != NULL;
 }
 
+/* A new node usually begins with a copy. That is part of its start, unless the copy fails. */
+static bool copies_to_join(void)
+{
+	const NodedbShared *s = nodedb_shared;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->members[i].node == s->self && s->members[i].role == RAFT_VOTER)
+			return false;
+	return !pg_atomic_read_u32(&nodedb_shared->caught_up) &&
+		   copy_stopped(NULL, NULL) == COPY_FAILURE_NONE;
+}
+
 /* If most log disks are full, nothing commits, and every node can still answer reads. */
 static bool log_holds_node_back(void)
 {
-	return (pg_atomic_read_u32(&nodedb_health->log_full) || copy_shared->log_needs_copy) &&
+	return (pg_atomic_read_u32(&nodedb_health->log_full) ||
+			(copy_shared->log_needs_copy && !copies_to_join())) &&
 		   node_is_behind(rw.node);
 }
 
@@ -122,29 +134,12 @@ bool serving_watch_peer_is_ready(uint32 index)
 		   member_health_reason(&s->member_health[index].seen) == SERVING_READY;
 }
 
-static bool other_member_is_ready(uint32 catch_up_ms_max)
+static bool other_member_is_ready(void)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		if (serving_watch_peer_is_ready(i) &&
-			nodedb_shared->member_health[i].seen.said.catch_up_ms <= catch_up_ms_max)
+		if (serving_watch_peer_is_ready(i))
 			return true;
 	return false;
-}
-
-/* The node returns to service only when it has nearly caught up, so that it does not flap. */
-static bool is_far_behind(void)
-{
-	static uint64 slow_since_ms = 0;
-	static bool behind = false;
-	uint32 catch_up_ms = flow_control_catch_up_ms();
-	bool slow = catch_up_ms > FAR_BEHIND_MS && !flow_control_applier_is_stuck() &&
-				pg_atomic_read_u32(&nodedb_shared->caught_up);
-
-	behind |= has_lasted(&slow_since_ms, slow, FAR_BEHIND_MS);
-	/* A node that was sick may have a backlog when its trouble ends. */
-	behind |= progress_watch_result()->trouble != TROUBLE_NONE;
-	behind &= catch_up_ms >= HEALTH_CAUGHT_UP_MS && other_member_is_ready(HEALTH_CAUGHT_UP_MS);
-	return behind;
 }
 
 bool serving_watch_has_left(void)
@@ -176,8 +171,8 @@ void serving_watch_turn(void)
 	bool no_leader = has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
 								serving_patience_ms());
 	const Progress *progress = progress_watch_result();
-	bool not_applying = is_not_applying() || progress->trouble == TROUBLE_FLUSH;
-	bool far_behind = is_far_behind();
+	ServingReason measured = progress_serving_reason(progress);
+	bool not_applying = is_not_applying() || measured == SERVING_NOT_APPLYING;
 	bool catches_up = lacks_missed_entries(not_applying);
 	ServingReason reason = SERVING_READY;
 
@@ -190,13 +185,13 @@ void serving_watch_turn(void)
 		reason = SERVING_STOPPING;
 	else if (not_applying)
 		reason = SERVING_NOT_APPLYING;
-	else if (no_leader || progress->trouble == TROUBLE_UNREACHED)
+	else if (no_leader || measured == SERVING_NO_LEADER)
 		reason = SERVING_NO_LEADER;
-	else if (far_behind || catches_up || progress->trouble != TROUBLE_NONE)
+	else if (catches_up || measured == SERVING_BEHIND)
 		reason = SERVING_BEHIND;
 	lock_yield_set(not_applying || progress->outpaced ||
-				   (far_behind && progress->peers_are_current));
-	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready(PG_UINT32_MAX));
+				   (progress->far_behind && progress->peers_are_current));
+	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready());
 	pg_atomic_write_u32(&nodedb_health->no_sequencer, has_lost_sequencer(has_majority));
 	pg_atomic_write_u32(&nodedb_health->watched_reason, reason);
 	pg_atomic_write_u64(&nodedb_health->watched_at_ms, serving_clock_ms());
