@@ -11,7 +11,8 @@ import threading
 from harness import (PACE, Cluster, Error, equal, fails, fixture, long_test, main, needs, poll,
                      same_everywhere, setup, test)
 import cli
-from cluster import BIN
+from cluster import BIN, USER, as_postgres
+import initdb
 import manual
 from scenario import Session, release, stopped
 
@@ -135,6 +136,35 @@ def application(c):
     for database in DATABASES:
         c.execute(1, OBJECTS, database=database)
     c.execute(1, "CREATE TABLE mine (a int)", database="private")
+
+
+@test
+def pg_upgrade_fails_its_check_until_the_server_has_left(_):
+    def upgrade(*options):
+        return subprocess.run(
+            [BIN + "/pg_upgrade", "-b", BIN, "-B", BIN, "-d", server.data, "-D", new, "-U", USER,
+             "-p", str(server.port), "-P", str(server.port), "-N",
+             "-O", "-c shared_preload_libraries=nodedb", *options], cwd=server.dir,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **as_postgres())
+    with Cluster(nodes=1, tidy="pg_upgrade cannot share a tablespace within a version") as c:
+        server = c.servers[1]
+        new = os.path.join(server.dir, "upgraded")
+        initdb.make(BIN, USER, new, None, **as_postgres())
+        c.stop(1)
+        done = upgrade("--check")
+        assert done.returncode != 0 and "cannot use pg_upgrade" in done.stdout, done.stdout
+        permit = os.path.join(server.data, "nodedb.upgrading")
+        open(permit, "wb").close()
+        done = upgrade("--check", "-o", "-c nodedb.read_consistency=local")
+        equal(done.returncode, 0, done.stdout)
+        os.remove(permit)
+        c.start(1)
+        c.wait_ready()
+        c.execute(1, "SELECT nodedb.leave_cluster()")
+        c.stop(1)
+        done = upgrade("--check")
+        equal(done.returncode, 0, done.stdout)
+        c.leave_broken("the server has left the cluster")
 
 
 @test

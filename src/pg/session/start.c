@@ -16,6 +16,7 @@
 #include "session.h"
 
 #include "hooks.h"
+#include "state/member/membership.h"
 #include "state/member/databases.h"
 #include "greeting.h"
 #include "state/member/health.h"
@@ -285,6 +286,7 @@ start_authentication(Port *port, int status)
 		stale_login_note_failure();
 	if (status != STATUS_OK || nodedb_shared == NULL)
 		return;
+	membership_refuse_pg_upgrade();
 	read_view_session_starts();
 	check_names(port);
 	if (!is_replicated(port))

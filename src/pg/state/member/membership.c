@@ -120,3 +120,21 @@ bool membership_log_is_lost(void)
 	return !restored && adoption_phase() == ADOPTION_NONE && !adoption_has_left() &&
 		   is_in_no_cluster() && ledger_was_written() && is_in_no_cluster();
 }
+
+/*
+ * pg_upgrade keeps neither the log nor the marks of the replicated databases, so their tables would
+ * refuse writes. A restored backup and a half-converted server have such tables too.
+ */
+void membership_refuse_pg_upgrade(void)
+{
+	if (!IsBinaryUpgrade || file_exists(NODEDB_UPGRADING_FILE))
+		return;
+	if (!is_in_no_cluster() || adoption_phase() != ADOPTION_NONE ||
+		file_exists(NODEDB_MEMBER_DIR "/identity"))
+		ereport(FATAL,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot use pg_upgrade on a server with the data of a nodedb cluster"),
+				 errdetail("The upgraded server would refuse writes to its replicated tables."),
+				 errhint("Upgrade the cluster as docs/upgrading.md describes, or call "
+						 "nodedb.leave_cluster() first.")));
+}

@@ -31,6 +31,8 @@
 #include "shmem.h"
 
 #define NODEDB_RESTORED_FILE "nodedb.restored"
+/* In the data directory: a program that carries the node's state over is running pg_upgrade. */
+#define NODEDB_UPGRADING_FILE "nodedb.upgrading"
 
 /* What an administrator does about a missing log. */
 #define MEMBERSHIP_LOST_LOG_HINT                                                                   \
@@ -55,5 +57,11 @@ extern void membership_forget_restore(void);
  * server in no cluster. Call this in a transaction in the replicated database.
  */
 extern bool membership_log_is_lost(void);
+
+/*
+ * End a login if pg_upgrade has started this server and would lose its state, which fails
+ * pg_upgrade's check. NODEDB_UPGRADING_FILE lifts this guard.
+ */
+extern void membership_refuse_pg_upgrade(void);
 
 #endif

@@ -55,6 +55,9 @@ void worker_register(WorkerKind kind)
 {
 	BackgroundWorker worker = describe_worker(kind, DATABASE_ID_HOME);
 
+	/* While pg_upgrade reads a server, the node must neither vote nor change its tables. */
+	if (IsBinaryUpgrade)
+		return;
 	if (worker_rows[kind].restart != RESTART_NEVER)
 		worker.bgw_restart_time = RESTART_SECONDS;
 	if (worker_rows[kind].restart == RESTART_BEFORE_RECOVERY)
