@@ -153,8 +153,8 @@ $(P)/nodedb_grpc.so: $(call objects,obj,$(GRPC_SRC)) $(B)/obj/libnodedb.a
 $(P)/nodedb_http.so: $(patsubst %.c,$(P)/pg/%.o,$(HTTP_SRC))
 	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lmicrohttpd -pthread
 
-$(P)/nodedb_check.so: $(patsubst %.c,$(P)/pg/%.o,$(CHECK_SRC)) $(call objects,obj,src/transport/tls_checks.c src/transport/tls_files.c) $(B)/obj/libnodedb.a
-	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lcrypto $(CORE_LIBS)
+$(P)/nodedb_check.so: $(patsubst %.c,$(P)/pg/%.o,$(CHECK_SRC)) $(call objects,obj,$(wildcard src/transport/tls*.c)) $(B)/obj/libnodedb.a
+	$(say)$(CC) $(SO_FLAGS) -o $@ $^ -lssl -lcrypto $(CORE_LIBS)
 
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ $(CORE_LIBS)

@@ -363,6 +363,13 @@ static bool detour_traffic(Transport *t, NdNodeId id, TransportTraffic *out)
 	return links_of(t)->ops->traffic != NULL && links_of(t)->ops->traffic(links_of(t), id, out);
 }
 
+static void detour_certificates(Transport *t, TransportCertificates *out)
+{
+	*out = (TransportCertificates){0};
+	if (links_of(t)->ops->certificates != NULL)
+		links_of(t)->ops->certificates(links_of(t), out);
+}
+
 static void detour_destroy(Transport *t)
 {
 	Detour *d = (Detour *) t;
@@ -405,6 +412,7 @@ static const TransportOps detour_ops = {
 	.link = detour_link,
 	.traffic = detour_traffic,
 	.via = detour_via,
+	.certificates = detour_certificates,
 };
 
 NdStatus detour_create(const DetourConfig *detour_config, const TransportConfig *config,

@@ -466,6 +466,7 @@ static const TransportOps tcp_ops = {
 	.set_trust = tcp_set_trust,
 	.link = tcp_link,
 	.traffic = tcp_traffic,
+	.certificates = tcp__tls_certificates,
 };
 
 /* Replace *text with a copy, unless it is NULL. Returns false if memory runs out. */

@@ -295,6 +295,7 @@ NdStatus tcp__tls_open(Tcp *tcp, const TransportConfig *config, char *error, siz
 void tcp__tls_close(Tcp *tcp);
 /* Reload the company certificates if their files have changed. */
 void tcp__tls_refresh(Tcp *tcp);
+void tcp__tls_certificates(Transport *t, TransportCertificates *out);
 /* Begin the TLS handshake that c->security selects. */
 bool tcp__tls_begin(Tcp *tcp, Conn *c);
 
@@ -355,6 +356,7 @@ struct Tcp
 	TlsFiles *tls;		  /* NULL: without */
 	SSL_CTX *tls_context; /* of tls_version */
 	uint64_t tls_version;
+	bool tls_outdated;	/* the newest contents of the files could not be loaded */
 	EVP_PKEY *node_key; /* NULL: without */
 	SSL_CTX *node_key_context;
 	SSL_CTX *join_key_context; /* created on first use */

@@ -4,10 +4,10 @@
  */
 #include "tcp_internal.h"
 
-#include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <stdio.h>
 
+#include "tls_chain.h"
 #include "tls_checks.h"
 #include "tls_key.h"
 
@@ -29,15 +29,13 @@ static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 		}
 		tcp__log(tcp, 2, "%s", problem);
 	}
-	context = tls_context_new(tcp->tls);
-	ERR_clear_error();
+	context = tls_context_new(tcp->tls, error, error_len);
 	tcp->tls_version = tcp->tls->version; /* try each version only once */
 	if (context == NULL)
-	{
-		snprintf(error, error_len, "could not use the TLS files \"%s\", \"%s\", \"%s\"",
-				 tcp->tls->paths[TLS_CERT], tcp->tls->paths[TLS_KEY], tcp->tls->paths[TLS_CA]);
 		return false;
-	}
+	if (!tls_chain_check(context, tcp->tls, true, problem, sizeof problem))
+		tcp__log(tcp, 2, "%s", problem);
+	tcp->tls_outdated = false;
 	if (tcp->tls_context != NULL)
 		tcp__log(tcp, 1, "the TLS files have changed and were reloaded for new connections");
 	SSL_CTX_free(tcp->tls_context);
@@ -93,8 +91,24 @@ void tcp__tls_refresh(Tcp *tcp)
 {
 	char error[2 * TEXT_BYTES] = "";
 
-	if (tcp->tls != NULL && !reload_tls_files(tcp, error, sizeof error))
-		tcp__log(tcp, 2, "%s; the previously loaded TLS files stay in use", error);
+	if (tcp->tls == NULL || reload_tls_files(tcp, error, sizeof error))
+		return;
+	tcp->tls_outdated = true;
+	tcp__log(tcp, 2, "%s; the previously loaded TLS files stay in use", error);
+}
+
+void tcp__tls_certificates(Transport *t, TransportCertificates *out)
+{
+	Tcp *tcp = (Tcp *) t;
+	char problem[TEXT_BYTES];
+
+	*out = (TransportCertificates){0};
+	if (tcp->tls == NULL)
+		return;
+	tcp__tls_refresh(tcp);
+	tls_chain_ends(tcp->tls_context, &out->end, &out->authority_end);
+	out->outdated = tcp->tls_outdated;
+	out->faulty = !tls_chain_check(tcp->tls_context, tcp->tls, false, problem, sizeof problem);
 }
 
 static SSL_CTX *find_context(Tcp *tcp, Security security)

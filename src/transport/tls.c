@@ -12,6 +12,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tls_chain.h"
 #include "tls_checks.h"
 #include "tls_key.h"
 
@@ -34,7 +35,6 @@ static bool each_certificate(const char *pem, bool (*take)(SSL_CTX *, X509 *, in
 		X509_free(x);
 	}
 	BIO_free(bio);
-	ERR_clear_error(); /* reaching the end of the text queues an error */
 	return good && n > 0;
 }
 
@@ -117,16 +117,28 @@ bool tls_ask_for_grpc(SSL *ssl)
 		   SSL_set_tlsext_host_name(ssl, TLS_NAME) == 1;
 }
 
-SSL_CTX *tls_context_new(const TlsFiles *files)
+SSL_CTX *tls_context_new(const TlsFiles *files, char *error, size_t error_len)
 {
 	SSL_CTX *context = new_context(TLS1_2_VERSION, verify_peer, files);
+	int failed = TLS_FILES;
+	const char *cause;
 
-	if (context != NULL)
+	ERR_clear_error();
+	if (context == NULL || !each_certificate(files->pem[TLS_CERT], take_own, context))
+		failed = TLS_CERT;
+	else if (!take_key(context, files->pem[TLS_KEY]))
+		failed = TLS_KEY;
+	else if (!each_certificate(files->pem[TLS_CA], take_authority, context))
+		failed = TLS_CA;
+	cause = ERR_reason_error_string(ERR_peek_last_error());
+	ERR_clear_error(); /* reaching the end of a text also queues an error */
+	if (failed == TLS_FILES)
+	{
 		SSL_CTX_set_alpn_select_cb(context, select_http2, NULL);
-	if (context != NULL && each_certificate(files->pem[TLS_CERT], take_own, context) &&
-		take_key(context, files->pem[TLS_KEY]) &&
-		each_certificate(files->pem[TLS_CA], take_authority, context))
 		return context;
+	}
+	snprintf(error, error_len, "could not use the TLS file \"%s\": %s", files->paths[failed],
+			 cause != NULL ? cause : "out of memory");
 	SSL_CTX_free(context);
 	return NULL;
 }
@@ -312,7 +324,8 @@ static const char *own_certificate_problem(int reason)
 		case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
 			return "it is revoked";
 		case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
-			return "it is not signed by a CA in the peer's nodedb.tls_ca_file";
+			return "it is not signed by a CA in the peer's nodedb.tls_ca_file, or that file lacks "
+				   "the root CA";
 		case SSL_R_SSLV3_ALERT_UNSUPPORTED_CERTIFICATE:
 			return "it lacks the extended key usage serverAuth or clientAuth";
 		case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
@@ -335,7 +348,7 @@ void tls_explain_failure(SSL *ssl, char *why, size_t why_len)
 		snprintf(why, why_len, "the join token is wrong, or it belongs to another cluster");
 	else if (verdict != X509_V_OK)
 		snprintf(why, why_len, "the peer's certificate is not accepted: %s",
-				 X509_verify_cert_error_string(verdict));
+				 tls_chain_error_text(verdict));
 	else if (own_certificate_problem(reason) != NULL)
 		snprintf(why, why_len, "the peer does not accept this server's TLS certificate: %s",
 				 own_certificate_problem(reason));

@@ -23,10 +23,10 @@ typedef enum TlsResult
 } TlsResult;
 
 /*
- * Create a context from the last valid contents of the files. Returns NULL on failure. The files
- * must outlive the context.
+ * Create a context from the last valid contents of the files. The files must outlive the
+ * context. Returns NULL with a message in `error` on failure.
  */
-SSL_CTX *tls_context_new(const TlsFiles *files);
+SSL_CTX *tls_context_new(const TlsFiles *files, char *error, size_t error_len);
 /* Create a context that presents this node key and accepts any key from the peer. */
 SSL_CTX *tls_context_for_node_key(EVP_PKEY *key);
 /*

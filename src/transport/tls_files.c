@@ -9,10 +9,8 @@
 #include <openssl/x509.h>
 #include <stdio.h>
 #include <string.h>
-#include <time.h>
 
 #include "tls_checks.h"
-#include "transport.h"
 
 #define PEM_BYTES_MAX (1U << 20)
 
@@ -178,31 +176,4 @@ void tls_files_close(TlsFiles *files)
 	for (int i = 0; i < TLS_FILES; i++)
 		nd_free(files->paths[i]);
 	memset(files, 0, sizeof *files);
-}
-
-int64_t transport_certificates_end(const char *path)
-{
-	char error[512];
-	char *pem = read_pem(path, error, sizeof error);
-	BIO *bio = pem != NULL ? BIO_new_mem_buf(pem, -1) : NULL;
-	int64_t first = 0;
-	X509 *x;
-
-	while (bio != NULL && (x = PEM_read_bio_X509(bio, NULL, NULL, NULL)) != NULL)
-	{
-		struct tm tm;
-
-		if (ASN1_TIME_to_tm(X509_get0_notAfter(x), &tm) == 1)
-		{
-			int64_t end = timegm(&tm);
-
-			if (first == 0 || end < first)
-				first = end;
-		}
-		X509_free(x);
-	}
-	BIO_free(bio);
-	ERR_clear_error(); /* reaching the end of the file queues an error */
-	nd_free(pem);
-	return first;
 }

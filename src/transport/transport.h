@@ -79,6 +79,15 @@ typedef struct TransportTraffic
 	uint32_t	round_trip_us_min;	/* of the last few minutes */
 } TransportTraffic;
 
+/* The company certificates that new connections use. All fields are 0 without certificates. */
+typedef struct TransportCertificates
+{
+	int64_t		end;			/* first expiry in the chain that this node presents, in seconds since 1970 */
+	int64_t		authority_end;	/* the same for the part of its chain that is in tls_ca_file; 0: none is */
+	bool		faulty;			/* they have a problem other than an expiry, which has been logged */
+	bool		outdated;		/* the files have changed since, and could not be loaded */
+} TransportCertificates;
+
 typedef struct TransportCallbacks
 {
 	void		(*frame)(void *ctx, NdNodeId from, const uint8_t *data, size_t len);
@@ -135,6 +144,7 @@ typedef struct TransportOps
 	void		(*link)(Transport *t, NdNodeId peer, TransportLink *out);
 	bool		(*traffic)(Transport *t, NdNodeId peer, TransportTraffic *out);	/* false: no link, or no figures */
 	NdNodeId	(*via)(Transport *t, NdNodeId peer);	/* TransportLink.via; NULL in all transports but detour.c */
+	void		(*certificates)(Transport *t, TransportCertificates *out);	/* first reloads the files if they have changed */
 } TransportOps;
 
 struct Transport
@@ -150,8 +160,5 @@ NdStatus	transport_tcp_create(const TransportConfig *config, const TransportCall
  * its directory must exist. Returns ND_NOTFOUND if the file is missing, ND_INVALID if it is malformed or not private, or ND_IO.
  */
 NdStatus	transport_key_prepare(const char *path, bool create, uint8_t fingerprint[TRANSPORT_FINGERPRINT_BYTES], char *error, size_t error_len);
-
-/* When the first of the certificates in this PEM file ends, in seconds since 1970; 0: there is none that can be read. */
-int64_t		transport_certificates_end(const char *path);
 
 #endif

@@ -4,8 +4,10 @@ server founds or joins a cluster. An existing member only warns, so it survives 
 import os
 import subprocess
 
-from harness import Cluster, Error, equal, main, setup, test
+from harness import Cluster, Error, equal, main, poll, setup, test
 import certificates
+from cli import nodedb
+from scenario import metric
 
 KEY = os.path.join(certificates.FOLDER, "node.key")
 CERTIFICATE = os.path.join(certificates.FOLDER, "node.crt")
@@ -13,10 +15,10 @@ CERTIFICATE = os.path.join(certificates.FOLDER, "node.crt")
 setup(nodes=1, conf=certificates.make(100))
 
 
-def restrict_usage(usage: str) -> None:
+def restrict_usage(usage: str, *options: str) -> None:
     """Issue the certificate again for the same key."""
     subprocess.run(["openssl", "x509", "-req", "-in", "new.csr", "-CA", "ca.crt",
-                    "-CAkey", "ca.key", "-extfile", "/dev/stdin", "-out", CERTIFICATE],
+                    "-CAkey", "ca.key", "-extfile", "/dev/stdin", "-out", CERTIFICATE, *options],
                    cwd=certificates.FOLDER, input="extendedKeyUsage = " + usage, text=True,
                    check=True, capture_output=True)
 
@@ -44,6 +46,21 @@ def a_new_member_is_refused_with_the_cause(c: Cluster) -> None:
     restrict_usage("serverAuth, clientAuth")
     c.join(node)
     c.wait_ready()
+
+
+@test
+def a_rejected_renewal_hides_no_expiry(c: Cluster) -> None:
+    def status() -> str:
+        return c.value(1, "SELECT nodedb.status()")
+    restrict_usage("serverAuth, clientAuth", "-days", "10")
+    poll("the expiry", lambda: "certificate ends in 9 days" in status())
+    end = metric(c, 1, "nodedb_certificate_end_seconds")
+    restrict_usage("serverAuth, clientAuth", "-days", "100", "-sha1")
+    nodedb(c.servers[1], "check", status=1, says="too weak")
+    poll("the rejection", lambda: "cannot load its changed certificate files" in status())
+    equal("certificate ends in 9 days" in status(), True, status())
+    equal(metric(c, 1, "nodedb_certificate_end_seconds"), end)
+    restrict_usage("serverAuth, clientAuth", "-days", "100")
 
 
 @test

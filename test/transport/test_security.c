@@ -778,9 +778,70 @@ static void test_a_changed_ca_file(void **state)
 	assert_int_equal(nodes[2].requests, 1);
 }
 
+static TransportCertificates loaded_certificates(int i)
+{
+	TransportCertificates loaded;
+
+	nodes[i].t->ops->certificates(nodes[i].t, &loaded);
+	return loaded;
+}
+
+static void expect_days_left(int64_t end, int days)
+{
+	assert_in_range(end - time(NULL), days * 86400 - 3600, days * 86400 + 1);
+}
+
+static void test_the_report_describes_the_loaded_certificates(void **state)
+{
+	static const char *const rejected[] = {"cat ca.crt", "cat weak.crt", "head -n 3 shared.crt"};
+
+	(void) state;
+	secure(1, 2);
+	write_ca_file("cat shared.crt");
+	use_certificate(1, "live", "ca");
+	restart(1);
+	for (size_t i = 0; i < sizeof rejected / sizeof rejected[0]; i++)
+	{
+		write_ca_file(rejected[i]);
+		assert_true(loaded_certificates(1).outdated);
+		expect_days_left(loaded_certificates(1).end, 9);
+	}
+	write_ca_file("cat expired.crt");
+	assert_false(loaded_certificates(1).outdated || loaded_certificates(1).faulty);
+	expect_days_left(loaded_certificates(1).end, -1);
+
+	/* Only the CA that is needed counts, with the last of its certificates. */
+	write_ca_file("cat middle.crt ca.crt");
+	use_certificate(1, "shared", "live");
+	restart(1);
+	assert_false(loaded_certificates(1).faulty);
+	expect_days_left(loaded_certificates(1).authority_end, 30);
+	write_ca_file("cat ca.crt renewed.crt");
+	expect_days_left(loaded_certificates(1).authority_end, 90);
+	write_ca_file("(cat ca.crt; sed 3d middle.crt)");
+	assert_true(loaded_certificates(1).faulty);
+}
+
+static void test_a_ca_file_without_its_root(void **state)
+{
+	(void) state;
+	secure(1, 2);
+	secure(2, 2);
+	write_ca_file("cat middle.crt");
+	use_certificate(1, "below", "live");
+	use_certificate(2, "below", "live");
+	restart_pair();
+	WAIT_FOR(has_problem(1, 2, "root CA") && has_problem(2, 1, "root CA"));
+	assert_true(loaded_certificates(1).faulty);
+	write_ca_file("cat middle.crt ca.crt");
+	WAIT_FOR(pair_has(TRANSPORT_CERTIFICATE));
+	assert_false(loaded_certificates(1).faulty);
+	expect_days_left(loaded_certificates(1).authority_end, 2);
+}
+
 static int make_certificates(void **state)
 {
-	char command[2 * TEXT_BYTES];
+	char command[4 * TEXT_BYTES];
 
 	(void) state;
 	if (mkdtemp(directory) == NULL)
@@ -794,6 +855,12 @@ static int make_certificates(void **state)
 			 "-CA ca.crt -CAkey ca.key -extfile names -days $3 -out $1.crt; }\n"
 			 "issue shared DNS:nodedb 9; issue ip IP:127.0.0.1 9; issue dns DNS:localhost 9\n"
 			 "issue elsewhere 'DNS:*.example.com,IP:::1' 9; issue expired DNS:nodedb -1\n"
+			 "sign='openssl x509 -req -in company.csr -extfile names'\n"
+			 "$sign -CA ca.crt -CAkey ca.key -sha1 -out weak.crt\n"
+			 "openssl req -x509 -key ca.key -days 90 -out renewed.crt -subj /CN=ca\n"
+			 "openssl req -x509 $key -keyout middle.key -CA ca.crt -CAkey ca.key -days 2 "
+			 "-out middle.crt -subj /CN=middle\n"
+			 "$sign -CA middle.crt -CAkey middle.key -out below.crt\n"
 			 "printf '[ca]\\ndefault_ca=d\\n[d]\\ndatabase=index\\ndefault_md=sha256\\n' >conf\n"
 			 "ca='openssl ca -config conf -cert ca.crt -keyfile ca.key'; touch index\n"
 			 "$ca -revoke ip.crt; $ca -gencrl -crldays 9 -out list; cat ca.crt list >revoking.crt",
@@ -831,6 +898,8 @@ int main(void)
 		TEST(test_both_sides_learn_of_an_expired_certificate),
 		TEST(test_a_revoked_node_cannot_fall_back_to_its_key),
 		TEST(test_a_changed_ca_file),
+		TEST(test_the_report_describes_the_loaded_certificates),
+		TEST(test_a_ca_file_without_its_root),
 	};
 	const struct CMUnitTest files[] = {TEST(test_key_file)};
 	int failed;

@@ -1435,7 +1435,6 @@ static void put_live(const char *name, const char *ca)
 static void test_tls_renewed(void **state)
 {
 	char		path[256];
-	int64_t		days;
 
 	(void) state;
 	put_live("good", "ca");
@@ -1464,10 +1463,6 @@ static void test_tls_renewed(void **state)
 	start_node(1);
 	knows(1, 0);
 	WAIT_FOR(is_connected(0, 1) && is_connected(1, 0));
-	snprintf(path, sizeof path, "%s/live.crt", tls_dir);
-	days = (transport_certificates_end(path) - (int64_t) time(NULL)) / 86400;
-	assert_in_range(days, 28, 30);
-	assert_int_equal(transport_certificates_end("/proc/self/status"), 0);
 }
 
 static void test_tls_files(void **state)

@@ -77,6 +77,7 @@ extern void diagnose_replicas_show(StringInfo out);
 extern bool diagnose_key_mismatch(Diagnosis *t);
 extern bool diagnose_unprotected(Diagnosis *t);
 extern bool diagnose_exposed_key(Diagnosis *t);
+extern bool diagnose_certificate_files(Diagnosis *t);
 
 /* diagnose_properties.c: a node property differs from the cluster's. */
 extern bool diagnose_differs(Diagnosis *t);

@@ -402,6 +402,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_slot(&out[n]);
 	n += diagnose_http(&out[n]);
 	n += diagnose_certificate_expiring(&out[n]);
+	n += diagnose_certificate_files(&out[n]);
 	n += diagnose_unprotected(&out[n]);
 	n += diagnose_exposed_key(&out[n]);
 	return n;

@@ -3,6 +3,7 @@
  */
 #include "diagnose.h"
 
+#include "state/member/health.h"
 #include "state/member/node_keys.h"
 #include "transport/tls_key_access.h"
 
@@ -42,6 +43,28 @@ bool diagnose_exposed_key(Diagnosis *t)
 	t->clients = "Clients are not affected.";
 	t->remedy = "Give the file named by nodedb.tls_key_file to the server's user with permissions "
 				"0600, or to root with 0640. If the key may have been read, replace it.";
+	return true;
+}
+
+/* The causes are not shown, because only superusers may see the paths in them. */
+bool diagnose_certificate_files(Diagnosis *t)
+{
+	if (pg_atomic_read_u32(&nodedb_health->certificate_outdated) != 0)
+	{
+		t->state = "running, but it cannot load its changed certificate files";
+		t->clients = "Clients are not affected while the node uses its previous certificate. After "
+					 "a restart, the node cannot connect to the others.";
+	}
+	else if (pg_atomic_read_u32(&nodedb_health->certificate_faulty) != 0)
+	{
+		t->state = "running, but its certificate files fail verification";
+		t->clients = "Clients are not affected while the existing connections between nodes last. "
+					 "New connections may fail.";
+	}
+	else
+		return false;
+	t->remedy = "Run \"nodedb check\" or see the server log for the cause, and correct the files "
+				"that nodedb.tls_cert_file, nodedb.tls_key_file and nodedb.tls_ca_file name.";
 	return true;
 }
 

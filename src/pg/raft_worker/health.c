@@ -43,11 +43,14 @@ static void check_disk(void)
 
 static void check_certificates(void)
 {
-	int64 end = nodedb_tls_cert_file[0] ? transport_certificates_end(nodedb_tls_cert_file) : 0;
-	int64 authority = nodedb_tls_ca_file[0] ? transport_certificates_end(nodedb_tls_ca_file) : 0;
+	TransportCertificates loaded = {0};
 
-	pg_atomic_write_u64(&nodedb_health->certificate_end, end > 0 ? end : 0);
-	pg_atomic_write_u64(&nodedb_health->authority_end, authority > 0 ? authority : 0);
+	if (rw.transport != NULL)
+		rw.transport->ops->certificates(rw.transport, &loaded);
+	pg_atomic_write_u32(&nodedb_health->certificate_faulty, loaded.faulty);
+	pg_atomic_write_u32(&nodedb_health->certificate_outdated, loaded.outdated);
+	pg_atomic_write_u64(&nodedb_health->authority_end, Max(loaded.authority_end, 0));
+	pg_atomic_write_u64(&nodedb_health->certificate_end, Max(loaded.end, 0));
 }
 
 /* Report the first frozen group, or otherwise the first group with an alarm. */

@@ -29,6 +29,8 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 log_held_by;	  /* the member for which the log is retained, or 0 */
 	pg_atomic_uint64 certificate_end; /* seconds since 1970; 0: no TLS */
 	pg_atomic_uint64 authority_end;
+	pg_atomic_uint32 certificate_faulty; /* see TransportCertificates */
+	pg_atomic_uint32 certificate_outdated;
 	pg_atomic_uint32 had_majority; /* at some time since the server started */
 	pg_atomic_uint32 removed;	   /* a member reported that this node was removed */
 	pg_atomic_uint32 drained;	   /* clients must move to other nodes */
