@@ -166,7 +166,7 @@ $(P)/cli/%.o: src/tools/cli/%.c nodedb.control
 	@mkdir -p $(@D)
 	$(say)$(CC) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
 
-$(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c))
+$(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c)) $(call objects,obj,src/core/base/adoption_checks.c)
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb

@@ -16,7 +16,8 @@
 
 #define DIGITS "0123456789"
 #define NAME_CHARACTERS DIGITS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ._-"
-#define SEPARATORS ", \t\r\n"
+#define WHITE_SPACE " \t\r\n"
+#define SEPARATORS "," WHITE_SPACE
 #define PORT_MAX 65535
 #define FORM "expected host or host:port, with an IPv6 address in brackets"
 #define TOO_LONG "an address must be shorter than %d characters, including its port"
@@ -91,11 +92,18 @@ static bool format_address(HostPort *address, char why[HOST_PORT_WHY_BYTES])
 bool host_port_parse_bound(const char *text, uint16_t default_port, HostPort *out,
 						   char why[HOST_PORT_WHY_BYTES])
 {
+	char trimmed[ND_ADDRESS_MAX] = "";
 	const char *port;
+	size_t length;
 
 	*out = (HostPort){.port = default_port};
-	if (strlen(text) >= ND_ADDRESS_MAX)
+	text += strspn(text, WHITE_SPACE);
+	length = strlen(text);
+	while (length > 0 && strchr(WHITE_SPACE, text[length - 1]) != NULL)
+		length--;
+	if (length >= ND_ADDRESS_MAX)
 		return reject(why, TOO_LONG, ND_ADDRESS_MAX);
+	text = memcpy(trimmed, text, length);
 	if (strpbrk(text, SEPARATORS ";") != NULL)
 		return reject(why, "expected a single address without spaces");
 	if (!split_address(text, out, &port))

@@ -1,6 +1,7 @@
 /*
  * host_port.h: parses the addresses that administrators write: "host", "host:port", "[v6]" and
- * "[v6]:port", alone or in a list. Nothing here resolves a name.
+ * "[v6]:port", alone or in a list. White space around an address is ignored. Nothing here resolves
+ * a name.
  */
 #ifndef ND_HOST_PORT_H
 #define ND_HOST_PORT_H

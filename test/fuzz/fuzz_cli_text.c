@@ -18,8 +18,10 @@ static void check_number(char *text)
 
 static void check_token(char *text)
 {
-	char *token = text_token(text);
+	char *token;
 
+	text[text_from_utf16(text, strlen(text))] = '\0';
+	token = text_token(text);
 	MUST(token == NULL || (token[0] != '\0' && strpbrk(token, " \t\r\n") == NULL));
 }
 

@@ -52,12 +52,12 @@ def nodedb(server, *arguments, status=0, says="", stdin="", **variables):
 class Running:
     """The program in the background, with a terminal of its own."""
 
-    def __init__(self, server, *arguments, **variables):
+    def __init__(self, server, *arguments, wrapper=(), **variables):
         self.terminal, inside = os.openpty()
         self.output = ""
-        self.process = subprocess.Popen(["setsid", "--ctty", *command_line(server, arguments)],
-                                        stdin=inside, stdout=inside, stderr=inside,
-                                        env=environment(**variables))
+        self.process = subprocess.Popen(
+            ["setsid", "--ctty", *wrapper, *command_line(server, arguments)],
+            stdin=inside, stdout=inside, stderr=inside, env=environment(**variables))
         os.close(inside)
 
     def __enter__(self):

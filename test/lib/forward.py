@@ -7,10 +7,10 @@ import threading
 class Forward:
     """Relay connections from `port` (0: any free port) to `target` until close()."""
 
-    def __init__(self, port: int, target: int):
+    def __init__(self, port: int, target: int, host: str = "127.0.0.1"):
         self.target = target
         self.open = []  # the sockets of all connections so far
-        self.listener = socket.create_server(("127.0.0.1", port))
+        self.listener = socket.create_server((host, port))
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
 

@@ -341,6 +341,12 @@ def a_log_is_never_taken_from_its_node(c):
     new = restore(c, made["backup3"], made["wal3"], copy_log=3)
     equal("a restored backup" in status(new), True)
     equal(contents(new), made["found"])
+    for advertised in (address(c.servers[3]), ""):
+        new.execute(1, "ALTER SYSTEM SET nodedb.advertise = '%s'" % advertised)
+        new.execute(1, "SELECT pg_reload_conf()")
+        poll("the reload", lambda: new.value(1, "SHOW nodedb.advertise") == advertised)
+        if advertised:
+            fails("22023", new.value, 1, "SELECT nodedb.adopt_cluster('node1')")
     new.value(1, "SELECT nodedb.adopt_cluster('node1')")
     new.wait_ready()
     equal(contents(new), made["found"])

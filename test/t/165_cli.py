@@ -8,9 +8,11 @@ import os
 import re
 import shutil
 import socket
+import struct
 
-from harness import equal, long_test, main, needs, poll, same_everywhere, setup, test
+from harness import equal, long_test, main, need_mounts, needs, poll, same_everywhere, setup, test
 from cli import Running, address, closed_port, connection_options, nodedb, plain_server
+from forward import Forward
 from manual import ROOT
 import certificates
 import pq
@@ -94,6 +96,9 @@ def check_and_init(c):
     nodedb(server, "status", status=1, says="not a node of a cluster")
     nodedb(server, "init", status=1, says="--listen")
     equal(home_exists(c, 1), False)
+    # This resolves to 127.0.1.1 without looking like it, as a Debian machine's own name does.
+    nodedb(server, "init", "--listen", "0x7f000101", status=1, says="to a loopback address")
+    c.execute(1, "DROP DATABASE nodedb", database="postgres")
 
     # Joining servers have another locale.
     c.execute(1, "CREATE DATABASE nodedb TEMPLATE template0 LOCALE 'C'", database="postgres")
@@ -103,7 +108,7 @@ def check_and_init(c):
     c.execute(1, "CREATE TABLE kept AS SELECT 1 AS id", database="postgres")
 
     path = os.path.join(c.dir, "token")
-    done = nodedb(server, "init", "--listen", address(server), "--name", "node1",
+    done = nodedb(server, "init", "--listen", address(server) + " \n", "--name", "node1",
                   "--token-file", path, says='node 1 "node1" is ready')
     equal((done.stdout, os.stat(path).st_mode & 0o777), ("", 0o600))
     with open(path, encoding="ascii") as file:
@@ -135,7 +140,11 @@ def join(c):
            says='node 2 "node2" is ready')
     equal(c.value(2, "SELECT id FROM kept", database="postgres"), "1")
     equal(c.token.split(".")[-1] in c.log(2), False, "the token is in the server log")
-    nodedb(second, *arguments, "--token", c.token, status=1, says='"nodedb ready --wait"')
+    path = os.path.join(c.dir, "saved")
+    for text, encoding in (("%s\r\n", "utf-8-sig"), ("%s\r\n", "utf-16"), ('"%s"', "ascii")):
+        with open(path, "wb") as file:
+            file.write((text % c.token).encode(encoding))
+        nodedb(second, *arguments, "--token-file", path, status=1, says='"nodedb ready --wait"')
 
 
 @needs(join)
@@ -148,6 +157,88 @@ def operate_two_nodes(c):
     nodedb(c.servers[2], "ready", status=1, says="not ready: drained")
     nodedb(c.servers[2], "resume")
     nodedb(c.servers[2], "ready", "--wait")
+
+
+@needs(check_and_init)
+@test
+def several_hosts_without_ports(c):
+    folder = os.path.join(c.dir, "sockets")
+    os.mkdir(folder)
+    os.symlink("%s/.s.PGSQL.%d" % (c.servers[1].dir, c.servers[1].port), folder + "/.s.PGSQL.5432")
+    host = folder.replace("/", "%2F")
+    nodedb(None, "ready", "--wait", "--timeout", "20", "-d",
+           "postgresql://postgres@%s,%s/postgres" % (host, host))
+
+
+def refuse_as_full(port, count):
+    """Answer logins as a server without a free connection does."""
+    fields = b"SFATAL\0C53300\0Msorry, too many clients already\0\0"
+    with socket.create_server(("127.0.0.2", port)) as listener:
+        listener.settimeout(20)
+        for _ in range(count):
+            with listener.accept()[0] as caller, contextlib.suppress(OSError):
+                caller.recv(4096)
+                caller.sendall(b"E" + struct.pack("!i", 4 + len(fields)) + fields)
+
+
+@needs(join)
+@test
+def waiting_survives_a_full_server_and_a_new_ip_address(c):
+    need_mounts()
+
+    def publish(host, port):
+        with open(hosts, "w", encoding="ascii") as file:
+            file.write(host + " container\n")
+        return contextlib.closing(Forward(port, c.servers[1].port, host))
+    hosts = os.path.join(c.dir, "hosts")
+    wrapper = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+    nodedb(c.servers[1], "drain", "node2", "--force")
+    with publish("127.0.0.2", 0) as first, Running(
+            None, "rolling-restart", "-c", "false", "-h", "container", "-p", str(first.port), "-U",
+            "postgres", wrapper=wrapper, PGSSLMODE="disable", PGGSSENCMODE="disable") as restart:
+        restart.expect("is not ready")
+        first.close()
+        refuse_as_full(first.port, 20)
+        with publish("127.0.0.3", first.port):
+            nodedb(c.servers[2], "resume")
+            restart.expect("[y/N]")
+            restart.type("n\n")
+            restart.finish(1)
+
+
+@test
+def check_and_init_report_what_adoption_changes(c):
+    """The server has the encoding LATIN1, and the program uses UTF-8."""
+    def run(sql, database="postgres"):
+        return c.execute(server.number, sql, database=database)
+    with spare_server(c, "synchronous_standby_names = 'copy'",
+                      "synchronous_commit = local") as server:
+        run("SELECT pg_create_physical_replication_slot('copy')")
+        run("CREATE DATABASE nodedb TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")
+        run("CREATE DATABASE \"büro\"")
+        run("""CREATE TABLE tick (id int, seen pg_snapshot, by bigint DEFAULT txid_current());
+               CREATE FUNCTION stamp() RETURNS xid8 RETURN pg_current_xact_id();
+               CREATE TYPE state AS ENUM (); CREATE TABLE h (s state) PARTITION BY HASH (s)""",
+            database="büro")
+        effects = [name + ' in database "büro"' for name in (
+            "column seen of table public.tick", "column by of table public.tick",
+            "function public.stamp()")]
+        advice = nodedb(server, "check", status=1, says="on the standbys of this server").stdout
+        equal([text for text in effects + ["(refused): table public.h",
+                                           "(refused): setting synchronous_standby_names"]
+               if text not in advice], [], advice)
+        paste(server, advice)
+        init = ["init", "--listen", address(server), "--name", "zürich"]
+        nodedb(server, *init, status=1, says="cannot adopt setting synchronous_standby_names")
+        run("ALTER SYSTEM SET synchronous_standby_names = ''")
+        run("SELECT pg_reload_conf()")
+        poll("the reload", lambda: run("SHOW synchronous_standby_names") == [("",)])
+        nodedb(server, "check", status=1, says="(refused): table public.h")
+        nodedb(server, "check", "--local-databases", "büro", says="if you accept these effects")
+        run("DROP TABLE h", database="büro")
+        said = nodedb(server, *init, says='"zürich" is ready').stderr
+        equal([text for text in effects if text.split(" in database")[0] not in said], [], said)
+        equal(run("SELECT length(name) FROM nodedb.nodes", database="nodedb"), [("6",)])
 
 
 @long_test

@@ -7,6 +7,7 @@
  * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
+#include "state/member/listen_address.h"
 #include "state/member/witness.h"
 
 #include "state/member/databases.h"
@@ -155,6 +156,7 @@ static NodedbCommand *begin_adoption(bool is_part)
 
 	/* This waits for other processes, so it must precede the lock that command_begin() takes. */
 	examine_backup(&applied);
+	listen_address_check_restored();
 	point = is_part ? find_restore_point(&applied) : NULL;
 	c = command_begin();
 	refuse_member();
@@ -176,9 +178,11 @@ NodedbCommand *restored_part_begin_join(void)
 Datum nodedb_adopt_cluster(PG_FUNCTION_ARGS)
 {
 	bool is_part = replica_status_missing_group() != 0;
-	NodedbCommand *c = begin_adoption(is_part);
+	NodedbCommand *c;
 	char *token;
 
+	listen_address_check_first_node();
+	c = begin_adoption(is_part);
 	command_fill_name(c, fcinfo, 0);
 	token = command_wait(c, COMMAND_ADOPT)->text;
 	if (is_part)

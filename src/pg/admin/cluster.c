@@ -33,6 +33,7 @@
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "replication/syncrep.h"
 #include "tcop/tcopprot.h"
 #include "utils/backend_status.h"
 #include "utils/builtins.h"
@@ -271,6 +272,8 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 				 errhint("nodedb.max_groups sets the upper limit, up to %d.", ENTRY_GROUPS_MAX)));
 	if (has_factor)
 		replica_moves_check_factor(PG_GETARG_INT32(5), groups);
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
+		listen_address_check_first_node();
 	if (adopts)
 	{
 		adoption_run(fcinfo, groups, create_adopted_cluster);
@@ -290,6 +293,11 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(2) || PG_GETARG_BOOL(2))
 		set_default_access_method();
 	dump_mark_set(NULL);
+	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
+		ereport(
+			WARNING,
+			(errmsg("commits to replicated tables do not wait for synchronous standbys"),
+			 errdetail("They depend on this server's disk alone until other nodes have joined.")));
 	preexisting_warn();
 	preexisting_list(objects);
 	PG_RETURN_TEXT_P(cstring_to_text(token));

@@ -8,6 +8,7 @@
  * 1. Nothing is changed on either server.
  * 2. Every line of output is a setting or a comment, so all of it can go into postgresql.conf.
  */
+#include "adoption.h"
 #include "own_objects.h"
 #include "terminal.h"
 #include "text.h"
@@ -66,6 +67,12 @@ static const char *const rules[] = {
 		 " WHERE pg_is_in_recovery()"),
 	RULE("SELECT 'Install the nodedb package for this server before you restart it.'" NO_SETTING
 		 " WHERE NOT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'nodedb')"),
+	RULE("SELECT 'Install and load nodedb on the standbys of this server first. The library raises"
+		 " max_worker_processes, and a standby with a lower value stops its recovery.'" NO_SETTING
+		 " WHERE NOT EXISTS (SELECT FROM pg_settings WHERE name = 'nodedb.database') AND EXISTS"
+		 " (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
+		 "  UNION ALL SELECT FROM pg_stat_replication r JOIN pg_stat_activity USING (pid)"
+		 "  WHERE datid IS NULL AND r.state <> 'backup')"),
 	RULE("SELECT 'The server must load ' || string_agg(library, ', ') || '. This needs a restart.',"
 		 " 'shared_preload_libraries', concat_ws(', ', (SELECT string_agg(l, ', ')"
 		 "  FROM facts, jsonb_array_elements_text(here -> 'libraries') l), string_agg(library, ', "
@@ -149,18 +156,19 @@ static bool read_facts(Server *server, char **facts)
 /* Add the extensions of the member's other replicated databases. */
 static bool add_other_extensions(Server *member, char **facts)
 {
-	PGresult *databases = server_query(member,
-									   "SELECT name FROM nodedb.databases JOIN pg_database"
-									   " ON datname = name WHERE replicated AND datallowconn"
-									   " AND name <> current_database()",
-									   NO_PARAMETERS);
+	PGresult *databases =
+		server_query(member,
+					 "SELECT " SERVER_LOGIN_NAME " FROM nodedb.databases JOIN pg_database"
+					 " ON datname = name WHERE replicated AND datallowconn"
+					 " AND name <> current_database()",
+					 NO_PARAMETERS);
 	bool complete = databases != NULL;
 
 	for (int i = 0; complete && i < PQntuples(databases); i++)
 	{
 		char *before = *facts;
 
-		complete = server_reconnect(member, PQgetvalue(databases, i, 0)) &&
+		complete = server_visit(member, PQgetvalue(databases, i, 0)) &&
 				   server_value(member,
 								"SELECT jsonb_set($1, '{extensions}', ($1::jsonb -> 'extensions')"
 								" || jsonb_object_agg(extname, extversion)) FROM pg_extension"
@@ -204,12 +212,8 @@ static int check_tls_files(Server *server, const char *facts)
 static int check_own_objects(Server *server, Server *member)
 {
 	char *objects = NULL;
-	bool is_member = false;
 
-	if (server->has_library && server->extension != NULL &&
-		!server_test(server, "SELECT EXISTS (SELECT FROM nodedb.nodes)", NO_PARAMETERS, &is_member))
-		return -1;
-	if (!is_member && !own_objects_find(server, member, &objects))
+	if (!own_objects_find(server, member, &objects))
 		return -1;
 	if (objects == NULL)
 		return 0;
@@ -225,11 +229,12 @@ static int check_own_objects(Server *server, Server *member)
 	return member != NULL;
 }
 
-/* The same, for all checks. */
+/* The same, for all checks. Also counts the rows of the adoption report. */
 static int count_problems(Server *server, Server *member, const char *facts,
-						  const char *member_facts)
+						  const char *member_facts, const Options *options, int *adoption_rows)
 {
 	int problems = check_tls_files(server, facts);
+	bool is_member = false;
 	int found;
 
 	for (size_t i = 0; problems >= 0 && i < sizeof(rules) / sizeof(rules[0]); i++)
@@ -237,7 +242,16 @@ static int count_problems(Server *server, Server *member, const char *facts,
 		found = apply_rule(server, rules[i], facts, member_facts);
 		problems = found < 0 ? -1 : problems + found;
 	}
-	found = problems < 0 ? -1 : check_own_objects(server, member);
+	if (problems < 0 || (server->has_library && server->extension != NULL &&
+						 !server_test(server, "SELECT EXISTS (SELECT FROM nodedb.nodes)",
+									  NO_PARAMETERS, &is_member)))
+		return -1;
+	if (is_member)
+		return problems;
+	found = check_own_objects(server, member);
+	if (found == 0 && member == NULL &&
+		(options->scope == NULL || strcmp(options->scope, "server") == 0))
+		found = adoption_print_report(server, options->local_databases, adoption_rows);
 	return found < 0 ? -1 : problems + found;
 }
 
@@ -247,6 +261,7 @@ ExitStatus command_check(const Options *options)
 	Server member;
 	char *facts = NULL;
 	char *member_facts = NULL;
+	int adoption_rows = 0;
 	int problems;
 
 	server_init(&server, options);
@@ -259,11 +274,13 @@ ExitStatus command_check(const Options *options)
 		report_error("could not inspect the member that --against names");
 		return server_report(&member);
 	}
-	problems =
-		count_problems(&server, options->against != NULL ? &member : NULL, facts, member_facts);
+	problems = count_problems(&server, options->against != NULL ? &member : NULL, facts,
+							  member_facts, options, &adoption_rows);
 	if (problems < 0)
 		return server_report(&server);
 	if (problems == 0)
-		puts("# Nothing needs to change.");
+		puts(adoption_rows == 0
+				 ? "# Nothing needs to change."
+				 : "# Nothing needs to change if you accept these effects of \"nodedb init\".");
 	return problems == 0 ? EXIT_DONE : EXIT_FAILED;
 }

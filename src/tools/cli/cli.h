@@ -38,7 +38,7 @@ typedef struct Options
 	const char *force;
 	const char *json;
 	const char *listen;
-	const char *local_databases; /* converted to the text of an SQL array */
+	const char *local_databases; /* converted by server_encode_names() */
 	const char *name;
 	const char *no_drain;
 	const char *replaces;

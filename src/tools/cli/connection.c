@@ -5,13 +5,15 @@
  * 1. Every session asks for local reads, so a node that is drained or has no majority admits it.
  * 2. Every session has the search path pg_catalog, so a superuser never runs a user's function.
  * 3. Only server_open() chooses among several hosts. Later connections go to the same host, because
- *    init, join and rebuild act on the server that they are connected to.
+ *    init, join and rebuild act on the server that they are connected to. They also go to the same
+ *    IP address, unless that fails and the command has set follows_name.
  */
 #include "server.h"
 
 #include "terminal.h"
 #include "text.h"
 
+#include <pg_config.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -188,9 +190,9 @@ static Server parameters_for(const Server *server, const char *database, bool sa
 	return target;
 }
 
-static bool is_up(const Server *server, bool same_host)
+static bool is_up(const Server *server)
 {
-	Server target = parameters_for(server, server->database, same_host);
+	Server target = parameters_for(server, server->database, false);
 
 	return PQpingParams(target.keywords, target.values, false) == PQPING_OK;
 }
@@ -228,6 +230,17 @@ void server_close(Server *server)
 	server->conn = NULL;
 }
 
+/* Arguments and output are in UTF-8. These two server encodings have no conversion to it. */
+static void choose_encoding(Server *server)
+{
+	const char *stored = PQparameterStatus(server->conn, "server_encoding");
+
+	if (server->uses_utf8 && stored != NULL && strcmp(stored, "SQL_ASCII") != 0 &&
+		strcmp(stored, "MULE_INTERNAL") != 0 &&
+		PQclientEncoding(server->conn) != pg_char_to_encoding("UTF8"))
+		(void) PQsetClientEncoding(server->conn, "UTF8");
+}
+
 static bool connect_to(Server *server, const char *database, bool same_host)
 {
 	server_close(server);
@@ -251,23 +264,71 @@ static bool connect_to(Server *server, const char *database, bool same_host)
 	PQsetNoticeReceiver(server->conn, receive_notice, NULL);
 	replace(&server->host, PQhost(server->conn));
 	replace(&server->hostaddr, PQhostaddr(server->conn));
-	replace(&server->port, PQport(server->conn));
+	/* An empty item in a list of ports stands for the default. */
+	replace(&server->port, PQport(server->conn)[0] != '\0' ? PQport(server->conn) : DEF_PGPORT_STR);
+	choose_encoding(server);
 	replace(&server->database, PQdb(server->conn));
 	return true;
 }
 
 bool server_reconnect(Server *server, const char *database)
 {
+	if (connect_to(server, database, true))
+		return true;
+	if (!server->follows_name || server->hostaddr == NULL || server->hostaddr[0] == '\0' ||
+		strcmp(server->host, server->hostaddr) == 0 || has_parameter(server, "hostaddr"))
+		return false;
+	/* A container can return with another IP address. */
+	replace(&server->hostaddr, "");
 	return connect_to(server, database, true);
 }
 
-/* The server may have finished starting just before a ping, or stopped again just after it. */
+char *server_encode_names(const char *array)
+{
+	char *hex = format("%s%s", array, array); /* for its size */
+
+	for (size_t i = 0; array[i] != '\0'; i++)
+		snprintf(hex + 2 * i, 3, "%02x", (unsigned char) array[i]);
+	return hex;
+}
+
+bool server_visit(Server *server, const char *login_name)
+{
+	size_t length;
+	unsigned char *bytes = PQunescapeBytea((const unsigned char *) login_name, &length);
+	char *database;
+	bool connected;
+
+	if (bytes == NULL)
+		return server_fail(server, "out of memory", NULL, NULL);
+	database = format("%.*s", (int) length, (char *) bytes);
+	connected = server_reconnect(server, database);
+	free(database);
+	PQfreemem(bytes);
+	return connected;
+}
+
+/*
+ * A ping cannot tell wrong credentials from "too many clients". libpq shows the SQLSTATE of a failed
+ * login only in the message of a repeated attempt. These classes are about the role, the database
+ * and privileges.
+ */
 bool server_rejects_login(Server *server)
 {
-	for (int attempt = 0; attempt < 2; attempt++)
-		if (!is_up(server, true) || server_reconnect(server, server->database))
-			return false;
-	return is_up(server, true);
+	Server target = parameters_for(server, server->database, true);
+	PGconn *conn = PQconnectStartParams(target.keywords, target.values, false);
+	const char *error;
+	bool rejected;
+
+	PQsetErrorVerbosity(conn, PQERRORS_SQLSTATE);
+	PQreset(conn);
+	error = PQerrorMessage(conn);
+	rejected = PQstatus(conn) != CONNECTION_OK &&
+			   (PQconnectionNeedsPassword(conn) || strstr(error, ":  28") != NULL ||
+				strstr(error, ":  3D") != NULL || strstr(error, ":  42") != NULL);
+	PQfinish(conn);
+	/* The reconnection leaves the readable message. */
+	return rejected && !server_reconnect(server, server->database);
 }
 
 /* If the user names no database, try those that a server is likely to have. */
@@ -277,17 +338,25 @@ static bool connect_to_any_database(Server *server)
 		return connect_to(server, NULL, false);
 	if (connect_to(server, "postgres", false))
 		return true;
-	if (!is_up(server, false))
+	if (!is_up(server))
 		return false;
 	/* The last attempt repeats the first, whose error is the most helpful one. */
 	return connect_to(server, "nodedb", false) || connect_to(server, "template1", false) ||
 		   connect_to(server, "postgres", false);
 }
 
+static bool is_ascii(const char *text)
+{
+	while (*text != '\0' && (unsigned char) *text < 0x80)
+		text++;
+	return *text == '\0';
+}
+
 bool server_open(Server *server)
 {
 	PGresult *found;
 
+	server->uses_utf8 = false;
 	if (!connect_to_any_database(server))
 		return false;
 	/* Without the library, the setting is a placeholder, which pg_settings does not show. */
@@ -304,6 +373,9 @@ bool server_open(Server *server)
 	server->home = format("%s", PQgetvalue(found, 0, 1));
 	server->is_at_home = PQgetvalue(found, 0, 2)[0] == 't';
 	PQclear(found);
+	/* The name of the home database must have the same bytes in statements and in logins. */
+	server->uses_utf8 = is_ascii(server->home) && !has_parameter(server, "client_encoding");
+	choose_encoding(server);
 	replace(&server->extension, NULL);
 	if (!server->is_at_home)
 		return true;

@@ -4,6 +4,7 @@
  * The two tables below drive both the parser and the help, so the help cannot omit an option.
  */
 #include "cli.h"
+#include "server.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -77,8 +78,9 @@ static const Option option_table[] = {
 	 "address that other nodes use, if different"},
 	{"name", 0, INIT | JOIN, "NAME", AT(name), "name of this node"},
 	{"zone", 0, INIT | JOIN, "ZONE", AT(zone), "zone of this node"},
-	{"scope", 0, INIT, "SCOPE", AT(scope), "\"server\" (default) or \"database\""},
-	{"local-databases", 0, INIT, "LIST", AT(local_databases), "databases that are not replicated"},
+	{"scope", 0, CHECK | INIT, "SCOPE", AT(scope), "\"server\" (default) or \"database\""},
+	{"local-databases", 0, CHECK | INIT, "LIST", AT(local_databases),
+	 "databases that are not replicated"},
 	{"data-groups", 0, INIT, "NUMBER", AT(data_groups), "number of data groups (default: 1)"},
 	{"replication-factor", 0, INIT, "NUMBER", AT(replication_factor),
 	 "nodes per data group (default: all)"},
@@ -182,6 +184,12 @@ static const Command *find_command(const char *name)
 	USAGE_ERROR("unrecognized command \"%s\"", name);
 }
 
+static bool takes_address(const Option *option)
+{
+	return option->offset == AT(listen) || option->offset == AT(advertise) ||
+		   option->offset == AT(against);
+}
+
 /* Returns true if the user asks for help. */
 static bool parse_options(int argc, char **argv, Options *options)
 {
@@ -215,6 +223,9 @@ static bool parse_options(int argc, char **argv, Options *options)
 			exit(EXIT_DONE);
 		}
 		wants_help |= code == 'H';
+		if (optarg != NULL && code >= LONG_OPTION_BASE &&
+			takes_address(&option_table[code - LONG_OPTION_BASE]))
+			optarg = text_trim(optarg);
 		for (int i = 0; i < COUNT(option_table); i++)
 			if (code == LONG_OPTION_BASE + i || code == option_table[i].letter)
 				*option_field(options, &option_table[i]) = option_table[i].value ? optarg : "";
@@ -243,6 +254,8 @@ static void validate_options(const Command *command, Options *options)
 		(options->local_databases = text_name_array(options->local_databases)) == NULL)
 		USAGE_ERROR("option --local-databases needs names that are separated by commas; put a "
 					"name with spaces or commas in double quotes");
+	if (options->local_databases != NULL)
+		options->local_databases = server_encode_names(options->local_databases);
 	if (options->scope != NULL && strcmp(options->scope, "server") != 0 &&
 		strcmp(options->scope, "database") != 0)
 		USAGE_ERROR("option --scope must be \"server\" or \"database\"");

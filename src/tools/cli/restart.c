@@ -140,6 +140,7 @@ ExitStatus command_rolling_restart(const Options *options)
 	int done = 0;
 
 	server_init(&server, options);
+	server.follows_name = true;
 	if (!server_open_member(&server) ||
 		!await_all_in_order(&server, deadline_after(options->timeout_seconds)) ||
 		(members = list_members(&server, &count)) == NULL)

@@ -25,7 +25,9 @@ typedef struct Server
 	int parameter_count;
 	bool names_database;
 	bool may_prompt;
-	char *password; /* from a prompt */
+	char *password;	   /* from a prompt */
+	bool follows_name; /* any member will do, so a host name may lead to a new address */
+	bool uses_utf8;	   /* set by server_open() */
 
 	/* Where the last connection went. */
 	char *host;
@@ -75,6 +77,17 @@ extern bool server_open_against(Server *member, const Options *options);
 extern bool server_is_supported(Server *server);
 /* Connect to the same host as before, even if the user has listed several. */
 extern bool server_reconnect(Server *server, const char *database);
+/* The same for a database whose name a query has returned as SERVER_LOGIN_NAME. */
+extern bool server_visit(Server *server, const char *login_name);
+/* A login needs the stored bytes of pg_database.datname, without a conversion of the encoding. */
+#define SERVER_LOGIN_NAME "replace(datname, E'\\\\', E'\\\\\\\\')::bytea"
+/*
+ * Database names have no encoding of their own, so they are passed as typed, as in a login. The
+ * function turns the text of an SQL array into a parameter, and the macro is that array in SQL.
+ */
+extern char *server_encode_names(const char *array);
+#define SERVER_NAMES(parameter)                                                                    \
+	"convert_from(decode(" parameter ", 'hex'), getdatabaseencoding())::text[]"
 /* Whether that host is up but rejects the user's credentials. */
 extern bool server_rejects_login(Server *server);
 /* Prepare a second, unconnected Server for the same host and database. */

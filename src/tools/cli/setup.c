@@ -215,8 +215,9 @@ static bool create_cluster(Server *server, const Options *options, char **token)
 	return server_run(
 		server,
 		(Operation){"SELECT nodedb.init_cluster(name => " NODE_NAME ", scope => $2,"
-					" data_groups => coalesce($3, 1), local_databases => $4::text[],"
-					" replication_factor => $5::int)",
+					" data_groups => coalesce($3, 1), local_databases => " SERVER_NAMES(
+						"$4") ","
+							  " replication_factor => $5::int)",
 					PARAMETERS(options->name, options->scope != NULL ? options->scope : "server",
 							   options->data_groups, options->local_databases,
 							   options->replication_factor),
@@ -286,7 +287,8 @@ static char *read_token_file(const char *path)
 	}
 	if (file != stdin)
 		fclose(file);
-	return format("%.*s", length <= TOKEN_BYTES_MAX ? (int) length : 0, text);
+	return format("%.*s", length <= TOKEN_BYTES_MAX ? (int) text_from_utf16(text, length) : 0,
+				  text);
 }
 
 /* Exits if there is no token. Messages never repeat it. */

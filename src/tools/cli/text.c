@@ -7,6 +7,7 @@
 #include <string.h>
 
 #define WHITE_SPACE " \t\r\n"
+#define UTF8_MARK "\xef\xbb\xbf"
 #define DIGITS_MAX 9
 
 int text_number(const char *text)
@@ -18,17 +19,46 @@ int text_number(const char *text)
 	return (int) strtol(text, NULL, 10);
 }
 
+char *text_trim(char *text)
+{
+	char *end;
+
+	text += strspn(text, WHITE_SPACE);
+	end = text + strlen(text);
+	while (end > text && strchr(WHITE_SPACE, end[-1]) != NULL)
+		end--;
+	*end = '\0';
+	return text;
+}
+
+size_t text_from_utf16(char *bytes, size_t length)
+{
+	size_t kept = 0;
+
+	if (length < 2 || (memcmp(bytes, "\xff\xfe", 2) != 0 && memcmp(bytes, "\xfe\xff", 2) != 0))
+		return length;
+	for (size_t i = 2; i < length; i++)
+		if (bytes[i] != '\0')
+			bytes[kept++] = bytes[i];
+	return kept;
+}
+
 char *text_token(char *text)
 {
-	char *token = text + strspn(text, WHITE_SPACE);
+	char *token = text_trim(
+		strncmp(text, UTF8_MARK, strlen(UTF8_MARK)) == 0 ? text + strlen(UTF8_MARK) : text);
 	char *end = token;
 
 	while (*end > ' ' && *end <= '~')
 		end++;
-	if (end == token || end[strspn(end, WHITE_SPACE)] != '\0')
+	if (*end != '\0')
 		return NULL;
-	*end = '\0';
-	return token;
+	if (end - token >= 2 && strchr("\"'", *token) != NULL && end[-1] == *token)
+	{
+		token++;
+		*--end = '\0';
+	}
+	return end > token ? token : NULL;
 }
 
 char *text_host(char *address)

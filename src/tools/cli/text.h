@@ -6,13 +6,23 @@
 #define NODEDB_CLI_TEXT_H
 
 #include <stdbool.h>
+#include <stddef.h>
 
 /* Parse a decimal number of at most nine digits. Returns -1 for any other text. */
 extern int text_number(const char *text);
 
+/* Remove the white space around a text, in place. */
+extern char *text_trim(char *text);
+
 /*
- * Remove the white space around a join token, in place. Returns NULL if the rest is not one word of
- * printable ASCII characters. The server checks the token's format.
+ * If a file begins with the byte order mark of UTF-16, as those from PowerShell do, reduce its ASCII
+ * characters to one byte each, in place. Returns the new length.
+ */
+extern size_t text_from_utf16(char *bytes, size_t length);
+
+/*
+ * Remove a byte order mark, white space and quotes around a join token, in place. Returns NULL if
+ * the rest is not one word of printable ASCII characters. The server checks the token's format.
  */
 extern char *text_token(char *text);
 

@@ -146,6 +146,7 @@ void adoption_run(FunctionCallInfo fcinfo, int data_groups,
 	check_member_state();
 	local = report_local_databases(fcinfo, ARGUMENT_LOCAL_DATABASES);
 	report_refuse(local);
+	report_warn_of_changes(local);
 	state_begin(ADOPTION_ADOPTING, local);
 	databases = report_databases(local);
 	prepare_databases(databases);

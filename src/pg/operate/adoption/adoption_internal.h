@@ -83,6 +83,8 @@ extern List *report_local_databases(FunctionCallInfo fcinfo, int argument);
 extern List *report_databases(List *local);
 /* Raise an error if the report has a row with the outcome "refused". */
 extern void report_refuse(List *local);
+/* Send a warning for each kind of object that the adoption changes or leaves on this node. */
+extern void report_warn_of_changes(List *local);
 /* Send a warning for each row with the outcome "reconnect". */
 extern void report_warn_of_sessions(List *local);
 

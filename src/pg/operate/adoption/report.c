@@ -10,6 +10,7 @@
 #include "operate/adoption/adoption_internal.h"
 
 #include "capture/writeset_internal.h"
+#include "core/base/adoption_checks.h"
 #include "state/member/databases.h"
 #include "internal.h"
 #include "util/catalog_scan.h"
@@ -30,119 +31,7 @@
 PG_FUNCTION_INFO_V1(nodedb_adoption_report);
 
 #define FINDINGS_BYTES (256 << 10) /* for each database */
-#define REFUSALS_SHOWN 5
-
-/* A query that returns the description of each object to which the outcome and the detail apply. */
-typedef struct Check
-{
-	const char *outcome;
-	bool of_server; /* it reads only shared catalogs */
-	const char *query;
-	const char *detail;
-} Check;
-
-#define DESCRIBE "SELECT pg_describe_object(c.tableoid, c.oid, 0) FROM "
-#define IS_LOCAL "(c.tableoid, c.oid) IN (TABLE local)"
-#define IS_ORDINARY                                                                                \
-	"c.relpersistence <> 't' AND (c.relkind = 'p' OR c.relkind = 'r' AND c.relam IN ("             \
-	"SELECT oid FROM pg_catalog.pg_am WHERE amname IN ('heap', 'nodedb')))"
-
-/* The queries can use `local` (objects.c), and the arrays in `given` (find_in_database()). */
-static const Check checks[] = {
-	{"refused", true,
-	 "SELECT format('prepared transaction %L', gid) FROM pg_catalog.pg_prepared_xacts",
-	 "Commit it or roll it back first."},
-	{"refused", false, DESCRIBE "pg_catalog.pg_class c WHERE " IS_ORDINARY " AND " IS_LOCAL,
-	 "It has a partition, a child or a dependency that cannot be replicated, such as a foreign "
-	 "table. Remove that link."},
-	{"refused", false, DESCRIBE "pg_catalog.pg_class c, given WHERE c.oid = ANY (hashed_by_oid)",
-	 "It is partitioned by the hash of a type, such as an enum, whose hash values can differ "
-	 "between nodes. Partition it by LIST, or by the hash of another type."},
-	{"refused", false,
-	 DESCRIBE
-	 "pg_catalog.pg_class c WHERE c.relpersistence = 'u' AND EXISTS (WITH RECURSIVE r (oid) AS ("
-	 "SELECT confrelid FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND confrelid <> c.oid"
-	 " UNION SELECT confrelid FROM pg_catalog.pg_constraint JOIN r ON r.oid = conrelid)"
-	 " SELECT FROM r WHERE r.oid = c.oid)",
-	 "It is part of a cycle of foreign keys between unlogged tables, so it cannot be made logged. "
-	 "Drop one of the foreign keys, and add it again after the adoption."},
-	{"refused", false,
-	 DESCRIBE "pg_namespace c WHERE nspname = 'nodedb'"
-			  " AND EXISTS (SELECT FROM pg_catalog.pg_depend WHERE refclassid = c.tableoid AND "
-			  "refobjid = c.oid)"
-			  " AND NOT EXISTS (SELECT FROM pg_catalog.pg_extension WHERE extname = 'nodedb')",
-	 "The extension needs a schema with this name. Rename the schema."},
-	{"refused", false,
-	 DESCRIBE
-	 "pg_catalog.pg_extension c JOIN pg_catalog.pg_available_extensions() a ON a.name = c.extname"
-	 " WHERE c.extname = 'nodedb' AND c.extversion <> a.default_version",
-	 "It is not at its newest version. Run ALTER EXTENSION nodedb UPDATE."},
-	{"rewritten", false,
-	 "SELECT format('%s (%s)', pg_describe_object(c.tableoid, c.oid, 0), pg_size_pretty("
-	 "pg_relation_size(c.oid))) FROM pg_catalog.pg_class c"
-	 " WHERE c.relpersistence = 'u' AND c.relkind = 'r' AND " IS_ORDINARY,
-	 "It is unlogged, and is rewritten as a logged table. Clients cannot use it meanwhile."},
-	{"local", false,
-	 "SELECT pg_describe_object(classid, objid, 0) FROM local, pg_identify_object(classid, objid, "
-	 "0)"
-	 " WHERE type IN ('table', 'foreign table', 'view', 'materialized view', 'function',"
-	 " 'procedure') AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c"
-	 " WHERE c.tableoid = classid AND c.oid = objid AND (c.relpersistence = 't' OR " IS_ORDINARY
-	 "))",
-	 "It is a foreign table or has its own access method, or it depends on such a table. Other "
-	 "nodes do not get it."},
-	{"local", false, DESCRIBE "pg_catalog.pg_foreign_server c",
-	 "Foreign servers are not replicated. Create it on each node that needs it."},
-	{"local", false, DESCRIBE "pg_catalog.pg_extension c WHERE extname = 'pg_cron'",
-	 "Each node has its own jobs. The existing jobs keep running on this node."},
-	{"local", true, DESCRIBE "pg_catalog.pg_subscription c",
-	 "It keeps running on this node only. The rows that it writes are replicated."},
-	{"local", true,
-	 "SELECT format('replication slot %I', slot_name) FROM pg_catalog.pg_replication_slots WHERE "
-	 "NOT "
-	 "temporary",
-	 "Other nodes do not get it."},
-	{"local", true, DESCRIBE "pg_catalog.pg_tablespace c WHERE c.oid >= 16384",
-	 "Each node has its own tablespaces. Create it on a server before that server joins."},
-	{"limited", false,
-	 DESCRIBE "pg_catalog.pg_class c JOIN pg_catalog.pg_index i ON i.indexrelid = c.oid"
-			  " WHERE NOT i.indisvalid AND c.relkind = 'i'",
-	 "It is invalid, and other nodes get it in that state. Drop it or rebuild it first."},
-	{"limited", true,
-	 "SELECT 'setting max_prepared_transactions'"
-	 " WHERE current_setting('max_prepared_transactions') <> '0'",
-	 "PREPARE TRANSACTION fails for a transaction that has used a replicated table."},
-	{"limited", true,
-	 "SELECT format('setting default_table_access_method of role %s', setrole::pg_catalog.regrole)"
-	 " FROM pg_catalog.pg_db_role_setting, unnest(setconfig) item WHERE setrole <> 0"
-	 " AND starts_with(item, 'default_table_access_method=')"
-	 " AND item <> 'default_table_access_method=nodedb'",
-	 "The tables that this role creates after the adoption are not replicated. Reset the setting."},
-	{"limited", true,
-	 "SELECT format('standby %s', application_name) FROM pg_catalog.pg_stat_replication r"
-	 " JOIN pg_catalog.pg_stat_activity a USING (pid, application_name)"
-	 " WHERE a.datid IS NULL AND r.state <> 'backup'",
-	 "It cannot read the adopted tables until it loads nodedb too. Commits no longer wait for it, "
-	 "even if it is synchronous."},
-	{"limited", false,
-	 "SELECT 'setting default_table_access_method' FROM pg_catalog.pg_db_role_setting"
-	 " JOIN pg_catalog.pg_database d ON d.oid = setdatabase, unnest(setconfig) item"
-	 " WHERE setrole = 0 AND d.datname = current_database()"
-	 " AND starts_with(item, 'default_table_access_method=')"
-	 " AND item <> 'default_table_access_method=nodedb'",
-	 "The adoption replaces the database's value with nodedb, and leave_cluster() does not restore "
-	 "it."},
-	{"reconnect", false, "SELECT format('session %s', unnest(listeners)) FROM given",
-	 "It ran LISTEN before the adoption, and does not receive the notifications of other nodes "
-	 "until it runs LISTEN again."},
-	{"reconnect", false,
-	 "SELECT DISTINCT format('session %s', l.pid) FROM pg_catalog.pg_locks l"
-	 " JOIN pg_catalog.pg_database d ON d.oid = l.database AND d.datname = current_database()"
-	 " JOIN pg_catalog.pg_stat_activity a ON a.pid = l.pid"
-	 " WHERE l.locktype = 'advisory' AND l.granted AND a.xact_start IS NULL",
-	 "It holds an advisory lock. A lock that was acquired before the adoption does not exclude "
-	 "sessions on other nodes."},
-};
+#define OBJECTS_SHOWN 5
 
 /* What a worker has found: for each object a byte with its check's index, and its description. */
 typedef struct Findings
@@ -231,13 +120,14 @@ static void find_in_database(void *arg)
 
 	session_internal_begin(&caller);
 	(void) SPI_execute("SET LOCAL jit = off", false, 0);
-	for (int i = 0; i < (int) lengthof(checks); i++)
+	for (int i = 0; i < adoption_check_count; i++)
 	{
-		if ((checks[i].of_server && !databases_current_is_home()) ||
-			(findings->outcome[0] != '\0' && strcmp(findings->outcome, checks[i].outcome) != 0))
+		if ((adoption_checks[i].of_server && !databases_current_is_home()) ||
+			(findings->outcome[0] != '\0' &&
+			 strcmp(findings->outcome, adoption_checks[i].outcome) != 0))
 			continue;
-		internal_read(psprintf("%s%s%s ORDER BY 1", objects_local, given, checks[i].query), NULL,
-					  0);
+		internal_read(psprintf("%s%s%s ORDER BY 1", objects_local, given, adoption_checks[i].query),
+					  NULL, 0);
 		for (uint64 row = 0; row < SPI_processed; row++)
 		{
 			char *object = internal_text(row, 1);
@@ -330,7 +220,7 @@ static List *collect_rows(List *local, const char *outcome)
 		for (char *at = findings->text; at < findings->text + findings->length;
 			 at += 1 + strlen(at + 1) + 1)
 		{
-			const Check *check = &checks[(unsigned char) at[0]];
+			const AdoptionCheck *check = &adoption_checks[(unsigned char) at[0]];
 
 			rows = add_row(rows, check->of_server ? InvalidOid : database, pstrdup(at + 1),
 						   check->outcome, check->detail);
@@ -358,7 +248,7 @@ void report_refuse(List *local)
 	if (rows == NIL)
 		return;
 	initStringInfo(&detail);
-	for (int i = 0; i < Min(list_length(rows), REFUSALS_SHOWN); i++)
+	for (int i = 0; i < Min(list_length(rows), OBJECTS_SHOWN); i++)
 	{
 		const Row *row = list_nth(rows, i);
 
@@ -369,6 +259,39 @@ void report_refuse(List *local)
 					errdetail_internal("%s", detail.data),
 					errhint("See nodedb.adoption_report() for all objects. To keep a database on "
 							"this node only, name it in local_databases.")));
+}
+
+static int compare_details(const ListCell *a, const ListCell *b)
+{
+	const Row *one = lfirst(a);
+	const Row *other = lfirst(b);
+	int order = strcmp(one->detail, other->detail);
+
+	return order != 0 ? order : strcmp(one->object, other->object);
+}
+
+void report_warn_of_changes(List *local)
+{
+	List *rows = collect_rows(local, "");
+	int end;
+
+	list_sort(rows, compare_details);
+	for (int first = 0; first < list_length(rows); first = end)
+	{
+		const Row *row = list_nth(rows, first);
+		char *objects = describe_row(row);
+
+		for (end = first + 1;
+			 end < list_length(rows) && ((Row *) list_nth(rows, end))->detail == row->detail; end++)
+			if (end - first < OBJECTS_SHOWN)
+				objects = psprintf("%s, %s", objects, describe_row(list_nth(rows, end)));
+		if (end - first > OBJECTS_SHOWN)
+			objects = psprintf("%s and %d more", objects, end - first - OBJECTS_SHOWN);
+		/* Sessions come and go, so they are reported at the end. */
+		if (strcmp(row->outcome, "reconnect") != 0)
+			ereport(WARNING, (errmsg("the adoption affects %s", objects),
+							  errdetail_internal("%s", row->detail)));
+	}
 }
 
 void report_warn_of_sessions(List *local)

@@ -10,6 +10,7 @@
 #include "utils/guc.h"
 
 #include <netdb.h>
+#include <netinet/in.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -146,17 +147,105 @@ static bool is_local_address(const char *host)
 	return here;
 }
 
+static bool is_loopback_socket(const struct sockaddr *address)
+{
+	if (address->sa_family == AF_INET6)
+		return IN6_IS_ADDR_LOOPBACK(&((const struct sockaddr_in6 *) address)->sin6_addr);
+	return ntohl(((const struct sockaddr_in *) address)->sin_addr.s_addr) >> IN_CLASSA_NSHIFT ==
+		   IN_LOOPBACKNET;
+}
+
+/* Debian maps a machine's own name to 127.0.1.1, so the setting looks reachable but is not. */
+static char *loopback_name_problem(void)
+{
+	struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
+	struct addrinfo *found = NULL;
+	HostPort bound;
+	char why[HOST_PORT_WHY_BYTES];
+	bool only_loopback = true;
+
+	if (!parse_bound(&bound, why) || host_port_is_wildcard(&bound) ||
+		host_port_is_loopback(&bound) || getaddrinfo(bound.host, NULL, &hints, &found) != 0)
+		return NULL;
+	for (struct addrinfo *a = found; a != NULL; a = a->ai_next)
+		only_loopback &= is_loopback_socket(a->ai_addr);
+	freeaddrinfo(found);
+	return only_loopback ? setting_problem(false, psprintf("this machine resolves \"%s\" to a "
+														   "loopback address, which other "
+														   "machines cannot reach",
+														   bound.host))
+						 : NULL;
+}
+
+void listen_address_check_first_node(void)
+{
+	char *problem = loopback_name_problem();
+
+	if (problem != NULL)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s", problem),
+						errhint("Use this machine's IP address, or correct /etc/hosts. For a "
+								"cluster on one machine, use 127.0.0.1.")));
+}
+
+/* Does another process on this machine listen at the address? */
+static bool is_occupied(const HostPort *address)
+{
+	struct addrinfo hints = {.ai_family = AF_UNSPEC, .ai_socktype = SOCK_STREAM};
+	struct addrinfo *found = NULL;
+	bool occupied = false;
+	int on = 1;
+
+	if (getaddrinfo(address->host, psprintf("%u", address->port), &hints, &found) != 0)
+		return false;
+	for (struct addrinfo *a = found; a != NULL && !occupied; a = a->ai_next)
+	{
+		int fd = socket(a->ai_family, a->ai_socktype | SOCK_CLOEXEC, a->ai_protocol);
+
+		if (fd < 0)
+			continue;
+		occupied = setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) == 0 &&
+				   bind(fd, a->ai_addr, a->ai_addrlen) != 0 && errno == EADDRINUSE;
+		close(fd);
+	}
+	freeaddrinfo(found);
+	return occupied;
+}
+
+/* An address of another machine can be right behind NAT, so it gets only a warning. */
+void listen_address_check_restored(void)
+{
+	HostPort advertised;
+	char why[HOST_PORT_WHY_BYTES];
+	bool occupied;
+
+	if (!is_advertise_set() || !parse_advertised(&advertised, why))
+		return;
+	occupied = is_occupied(&advertised);
+	if (occupied || !is_local_address(advertised.host))
+		ereport(
+			occupied ? ERROR : WARNING,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("nodedb.advertise = \"%s\" may be the address of the node that was backed up",
+					nodedb_advertise),
+			 occupied ? errdetail("Another process listens at this address.")
+					  : errdetail("This address does not belong to this machine."),
+			 errhint("Reset or correct nodedb.advertise, and reload the configuration. If it "
+					 "names a proxy for this server, you can set it again afterward.")));
+}
+
 char *listen_address_problem_with(const char *seeds)
 {
 	HostPort own;
 	HostPortList list;
 	char why[HOST_PORT_WHY_BYTES];
+	char *name_problem = loopback_name_problem();
 
-	if (!advertises_loopback(&own) || !host_port_parse_list(seeds, &list, why))
+	if ((name_problem == NULL && !advertises_loopback(&own)) ||
+		!host_port_parse_list(seeds, &list, why))
 		return listen_address_problem();
 	for (uint32 i = 0; i < list.count; i++)
 		if (!host_port_is_loopback(&list.items[i]) && !is_local_address(list.items[i].host))
-			return loopback_problem(&own, &list.items[i]);
+			return name_problem != NULL ? name_problem : loopback_problem(&own, &list.items[i]);
 	return NULL;
 }
 

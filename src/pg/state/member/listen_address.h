@@ -53,6 +53,14 @@ extern char *listen_address_problem_among(void);
 /* Return why a value of nodedb.addresses is invalid, or NULL. */
 extern char *listen_address_problem_list(const char *addresses);
 
+/*
+ * Checks for a server that is about to create a cluster, which may block on name resolution. The
+ * first raises an error if nodedb.listen is a host name for a loopback address. The second objects
+ * to a nodedb.advertise that seems to have come with a backup.
+ */
+extern void listen_address_check_first_node(void);
+extern void listen_address_check_restored(void);
+
 /* Raise an error unless `seeds` is a valid seed list. Returns the list with all ports filled in. */
 extern char *listen_address_check_seeds(const char *seeds);
 /* Return a valid list with all ports filled in. */
