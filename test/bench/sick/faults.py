@@ -186,7 +186,8 @@ def no_workers(site: Site, node: int) -> Sick:
         require(launched, "a parallel plan, not %s" % plan)
         return int(launched[0])
 
-    settings = ("SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;"
+    # With a cost for pages, the serial plan wins once autovacuum has analyzed the table.
+    settings = ("SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0; SET seq_page_cost = 0;"
                 "SET max_parallel_workers = 1024; SET max_parallel_workers_per_gather = %d")
     site.c.execute(node, "CREATE TABLE IF NOT EXISTS pages WITH (fillfactor = 10,"
                          " parallel_workers = %d) AS SELECT 600 AS seconds, repeat('x', 1000)"
