@@ -8,9 +8,10 @@ import pq
 
 _LOCAL = "SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb' AND objsubid = 0"
 _OURS = "(SELECT oid FROM pg_am WHERE amname = 'nodedb')"
-# relations that are replicated
+# relations that are replicated; reading relpages would make the node commit a page mark
 _RELATIONS = """
-SELECT c.* FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+SELECT c.oid, relkind, relowner, relreplident, relrowsecurity, relforcerowsecurity, relispartition, reloptions, relam, relacl, relpartbound, reloftype
+FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE n.nspname NOT IN ('pg_catalog', 'information_schema', 'nodedb') AND n.nspname !~ '^pg_(toast|temp)' AND relpersistence = 'p' AND relkind <> 'f'
 AND (relkind <> 'r' OR relam = %s) AND c.oid NOT IN (%s)
 AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_class o ON o.oid = d.refobjid WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid
