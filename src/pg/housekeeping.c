@@ -99,6 +99,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 	bool builds = true; /* resume builds that began before this start */
 	TimestampTz tasks_due = home ? 0 : DT_NOEND;
 	long retry_ms = RETRY_FIRST_MS;
+	uint32 requests = 0;
 
 	database_worker_attach(WORKER_LEASES, database);
 	sequence_work_begin();
@@ -106,11 +107,11 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 	for (;;)
 	{
 		SequenceWork sequences;
-		uint32 requests = database_worker_take_requests();
 		bool unfinished;
 		long sleep_ms;
 		long statistics_ms;
 
+		requests |= database_worker_take_requests();
 		worker_await_membership();
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
@@ -146,7 +147,8 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 		 * A commit waits on the same latch and may have consumed the wakeup for a new request. So
 		 * sleep only after an iteration that had nothing to do.
 		 */
-		if (sequences.done)
+		requests = database_worker_take_requests();
+		if (sequences.done || requests != 0)
 			continue;
 		if (sequences.open > 0)
 			background_sleep(retry_ms + MyProcPid % retry_ms); /* jitter */
