@@ -12,6 +12,7 @@ from lock_sessions import Sessions
 import replicas
 from scenario import make
 from session_order import check_no_gaps
+from workers import stop_when_idle
 
 setup(nodes=4, factor=3, init_options="data_groups => 3", conf=["nodedb.commit_timeout = 60000"])
 
@@ -462,7 +463,8 @@ def relpages_from_another_node_is_refused(c):
     parallel = ("SET LOCAL parallel_setup_cost = 0; SET LOCAL min_parallel_table_scan_size = 0;"
                 " SET LOCAL parallel_tuple_cost = 0; SET LOCAL parallel_leader_participation = off;"
                 " SELECT relpages FROM pg_class WHERE relname || '' = 'paged'")
-    for read in RELPAGES, "SELECT to_json(c) FROM pg_class c", parallel:
+    for read in (RELPAGES, "SELECT to_json(c) FROM pg_class c", parallel,
+                 "COPY pg_class TO '/dev/null'"):
         c.execute(1, read)
         check_refused(c, "relpages on node 1")
         c.execute(2, RESET)
@@ -561,20 +563,119 @@ def a_role_is_marked_once_and_also_later(c):
     marks = "SELECT string_agg(epoch::text, ' ' ORDER BY epoch) FROM nodedb.page_marks"
     c.execute(2, "SET TRANSACTION READ ONLY;" + SIZE)
     before = c.value(2, marks)
-    c.execute(2, "SELECT pg_table_size(oid), * FROM pg_class WHERE relname IN ('item', 'paged')")
+    c.execute(2, "SELECT pg_table_size(oid) FROM pg_class WHERE relname IN ('item', 'paged')")
     equal(c.value(2, marks), before)
     with c.connect(1) as blocker:
         blocker.execute("BEGIN; LOCK nodedb.page_marks IN SHARE MODE")
-        c.execute(1, SIZE)
+        error = fails("57P03", c.execute, 1, "SET LOCAL nodedb.commit_timeout = 1000;" + SIZE)
+        equal("read_consistency" in error.hint, True, error.hint)
+        c.execute(1, SIZE, consistency="local")
         equal(c.value(2, marks), before)
         check_refused(c, "on node 1, which gave")
     poll("the mark", lambda: c.value(2, marks) != before)
+
+
+@test
+def a_schema_change_does_not_block_its_own_mark(c):
+    prepare(c)
+    for change in ("SELECT nodedb.place_table('fresh', 2)", "ALTER TABLE item ADD extra int",
+                   "SELECT nodedb.create_distributed_table('fresh', 'id', shards => 2)",
+                   "CREATE ROLE fresh", "CREATE TABLE copied AS SELECT relpages FROM pg_class"):
+        c.execute(1, "BEGIN; SET LOCAL nodedb.commit_timeout = 10000;"
+                  f" CREATE TABLE fresh (id int PRIMARY KEY); {change};"
+                  " SELECT pg_relation_size('fresh'), sum(relpages) FROM pg_class; ROLLBACK")
+
+
+@test
+def a_lagging_node_applies_a_reset_before_it_gives_a_count(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, RELPAGES)
+    applier = int(c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type ="
+                          " 'nodedb applier' AND datname = current_database()"))
+    with c.connect(1) as session:
+        stop_when_idle(applier)
+        try:
+            c.execute(2, RESET)
+            fails("57P03", session.execute, "SET LOCAL nodedb.commit_timeout = 500;" + RELPAGES)
+        finally:
+            os.kill(applier, signal.SIGCONT)
+        session.execute(RELPAGES)
+    check_refused(c, "on node 1, which gave")
+
+
+@test
+def a_renamed_role_keeps_its_sizes(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, "CREATE ROLE first_name IN ROLE pg_read_all_data")
+    c.execute(1, f"SET LOCAL SESSION AUTHORIZATION first_name; {SIZE}")
+    c.execute(1, "ALTER ROLE first_name RENAME TO second_name; CREATE ROLE first_name")
+    c.wait_caught_up()
+    error = fails("55000", c.execute, 2,
+                  "SET LOCAL SESSION AUTHORIZATION second_name;" + BATCH % (0, 1))
+    equal("on node 1, which gave" in error.detail, True, error.detail)
+    check_accepted(c)
+    c.execute(1, "DROP ROLE first_name, second_name")
+
+
+@test
+def a_renamed_table_without_a_shared_type_needs_a_reset(c):
+    def run_locally(command):
+        for node in 1, 2:
+            c.execute(node, "SET LOCAL nodedb.replicate_ddl = off;" + command)
+
+    batch = "SELECT FROM second_name WHERE ctid < '(1,0)'"
+    run_locally("CREATE MATERIALIZED VIEW first_name AS SELECT 1")
+    c.execute(1, "SELECT nodedb.reset_ctids('first_name'), pg_relation_size('first_name')")
+    run_locally("ALTER MATERIALIZED VIEW first_name RENAME TO second_name")
+    error = fails("55000", c.execute, 2, batch)
+    equal("another name" in error.detail, True, error.detail)
+    c.execute(2, "SELECT nodedb.reset_ctids('second_name')")
+    c.execute(2, batch)
+    run_locally("DROP MATERIALIZED VIEW second_name")
+
+
+@long_test
+def a_mark_from_a_slow_clock_covers_an_earlier_table(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, SIZE)
+    c.execute(1, "UPDATE nodedb.page_marks SET epoch = epoch - 3600000000 WHERE node_id = 1"
+              " AND epoch = (SELECT max(epoch) FROM nodedb.page_marks WHERE node_id = 1)")
+    c.restart(1)
+    c.wait_caught_up()
+    check_refused(c, "Node 1 no longer knows")
+
+
+@long_test
+def a_stale_relpages_is_refused_after_a_restart_of_either_node(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, "VACUUM paged")
+    c.execute(2, RELPAGES)
+    c.stop(1)
+    try:
+        check_refused(c, "node 1 cannot confirm")
+    finally:
+        c.start(1)
+    c.wait_caught_up()
+    check_refused(c, "node 1 cannot confirm")
+    c.restart(2)
+    c.wait_caught_up()
+    check_refused(c, "This node no longer knows")
+    # An estimate that is newer than the restarts may be too small, as on one server.
+    c.execute(2, f"{RESET}; ANALYZE paged")
+    c.execute(2, "BEGIN; INSERT INTO paged SELECT * FROM paged; ROLLBACK")
+    c.execute(2, RELPAGES)
+    check_accepted(c)
 
 
 @long_test
 def sizes_are_readable_without_a_majority(c):
     prepare(c)
     create_uneven_table(c)
+    c.execute(2, RESET)  # a restarted node 2 no longer knows that the table is new
     marks = "SELECT max(epoch) FROM nodedb.page_marks WHERE node_id = 1"
     before = c.value(1, marks)
     with c.connect(1, consistency="local") as session:

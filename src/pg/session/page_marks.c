@@ -3,7 +3,10 @@
  */
 #include "page_marks.h"
 
+#include "read.h"
+
 #include "internal.h"
+#include "state/applier/stuck.h"
 #include "state/member/databases.h"
 #include "state/member/serving.h"
 #include "state/replica/size_notes.h"
@@ -13,8 +16,10 @@
 #include "util/monotonic.h"
 
 #include "access/heapam.h"
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "executor/tuptable.h"
+#include "storage/proc.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -26,7 +31,8 @@
 /* The first column of each table is the key that it is searched by. */
 enum
 {
-	MARK_NODE_ID = 2,
+	MARK_ROLE_KEY = 1,
+	MARK_NODE_ID,
 	MARK_RUN,
 	MARK_TIMELINE,
 	MARK_EPOCH,
@@ -42,7 +48,10 @@ static Oid find_table(const char *name)
 	return get_relname_relid(name, nodedb_schema_oid());
 }
 
-/* This bypasses the transaction's snapshot and waits for no other node. An old extension has no rows. */
+/*
+ * This bypasses the transaction's snapshot and waits for no other node. An old extension has no rows.
+ * If `equality` is InvalidOid, it visits all rows.
+ */
 static void visit_rows(const char *name, Oid equality, Datum value, RowVisitor visit, void *result)
 {
 	Oid relid = find_table(name);
@@ -53,8 +62,10 @@ static void visit_rows(const char *name, Oid equality, Datum value, RowVisitor v
 
 	if (!OidIsValid(relid) || (table = try_table_open(relid, AccessShareLock)) == NULL)
 		return;
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, equality, value);
-	scan = heap_beginscan(table, SnapshotSelf, 1, &key, NULL, SO_TYPE_SEQSCAN);
+	if (OidIsValid(equality))
+		ScanKeyInit(&key, 1, BTEqualStrategyNumber, equality, value);
+	scan = heap_beginscan(table, SnapshotSelf, OidIsValid(equality) ? 1 : 0, &key, NULL,
+						  SO_TYPE_SEQSCAN);
 	row = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsBufferHeapTuple);
 	while (heap_getnextslot(scan, ForwardScanDirection, row))
 		visit(row, result);
@@ -70,56 +81,64 @@ static Datum read_column(TupleTableSlot *row, int column)
 	return slot_getattr(row, column, &is_null);
 }
 
-static void read_reset(TupleTableSlot *row, void *epoch)
+static TransactionId read_xmin(TupleTableSlot *row)
 {
-	*(int64 *) epoch = Max(*(int64 *) epoch, DatumGetInt64(read_column(row, RESET_EPOCH)));
+	return HeapTupleHeaderGetRawXmin(ExecFetchSlotHeapTuple(row, false, NULL)->t_data);
 }
 
-int64 page_marks_last_reset(uint64 table)
+static void read_reset(TupleTableSlot *row, void *result)
 {
-	int64 epoch = 0;
+	PageReset *reset = result;
+	int64 epoch = DatumGetInt64(read_column(row, RESET_EPOCH));
 
-	visit_rows("page_resets", F_INT8EQ, UInt64GetDatum(table), read_reset, &epoch);
-	return epoch;
+	if (epoch > reset->epoch)
+		*reset = (PageReset){epoch, read_xmin(row)};
+}
+
+PageReset page_marks_last_reset(uint64 table)
+{
+	PageReset reset = {0};
+
+	visit_rows("page_resets", F_INT8EQ, UInt64GetDatum(table), read_reset, &reset);
+	return reset;
 }
 
 static void read_mark(TupleTableSlot *row, void *marks)
 {
 	PageMark *mark = palloc(sizeof(PageMark));
+	uint32 role_key = DatumGetUInt32(read_column(row, MARK_ROLE_KEY));
 
-	*mark = (PageMark){.node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
+	*mark = (PageMark){.role = role_key & ~PAGE_MARK_RELPAGES,
+					   .is_for_relpages = (role_key & PAGE_MARK_RELPAGES) != 0,
+					   .node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
 					   .run = DatumGetInt64(read_column(row, MARK_RUN)),
 					   .timeline = DatumGetUInt32(read_column(row, MARK_TIMELINE)),
-					   .epoch = DatumGetInt64(read_column(row, MARK_EPOCH))};
+					   .epoch = DatumGetInt64(read_column(row, MARK_EPOCH)),
+					   .xmin = read_xmin(row)};
 	*(List **) marks = lappend(*(List **) marks, mark);
 }
 
-List *page_marks_covering(uint32 role, int64 epoch)
+List *page_marks_list(void)
 {
 	List *marks = NIL;
-	ListCell *cell;
 
-	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) role), read_mark, &marks);
-	foreach (cell, marks)
-		if (((PageMark *) lfirst(cell))->epoch < epoch)
-		{
-			pfree(lfirst(cell));
-			marks = foreach_delete_current(marks, cell);
-		}
+	visit_rows("page_marks", InvalidOid, 0, read_mark, &marks);
 	return marks;
 }
 
 static bool has_own_mark(uint32 role, int64 epoch)
 {
-	List *marks = page_marks_covering(role, epoch);
+	List *marks = NIL;
 	const ListCell *cell;
 	bool is_found = false;
 
+	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) role), read_mark, &marks);
 	foreach (cell, marks)
 	{
 		const PageMark *mark = lfirst(cell);
 
-		is_found |= mark->node == nodedb_shared->self && mark->run == size_notes_run();
+		is_found |= mark->node == nodedb_shared->self && mark->run == size_notes_run() &&
+					mark->epoch >= epoch;
 	}
 	list_free_deep(marks);
 	return is_found;
@@ -148,6 +167,46 @@ static bool can_commit(void)
 	return serving_reason_is_healthy(serving_check().reason);
 }
 
+static bool is_strong_read(void)
+{
+	return nodedb_read_consistency >= READ_STRONG && !stuck_now() && !RecoveryInProgress() &&
+		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
+}
+
+/* A reset that begins during the statement is concurrent with it, so one wait is enough. */
+void page_marks_await_resets(void)
+{
+	static LocalTransactionId awaited_transaction;
+	static TimestampTz awaited_statement;
+
+	if ((awaited_transaction == pg_lxid(MyProc) &&
+		 awaited_statement == GetCurrentStatementStartTimestamp()) ||
+		!OidIsValid(find_table("page_marks")) || !is_strong_read())
+		return;
+	read_know_schema(); /* the resets are in the same group */
+	awaited_transaction = pg_lxid(MyProc);
+	awaited_statement = GetCurrentStatementStartTimestamp();
+}
+
+static void await_mark(uint32 role, int64 epoch)
+{
+	uint64 end_us = monotonic_us() + (uint64) nodedb_commit_timeout * 1000;
+
+	while (!has_own_mark(role, epoch))
+	{
+		if (monotonic_us() >= end_us)
+			ereport(ERROR,
+					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+					 errmsg("could not record within %d ms that your role reads table sizes on "
+							"this node",
+							nodedb_commit_timeout),
+					 errdetail("Other nodes need that record to check loops over page ranges."),
+					 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" "
+							 "if the size is not the bound of such a loop.")));
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
+	}
+}
+
 void page_marks_require(uint32 role, int64 epoch)
 {
 	SizeNote request;
@@ -157,6 +216,8 @@ void page_marks_require(uint32 role, int64 epoch)
 		return;
 	size_notes_merge(request_key(role), monotonic_us(), epoch);
 	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+	if (is_strong_read())
+		await_mark(role, epoch);
 	/* The time runs from the first request, so a node that cannot write delays a role only once. */
 	while ((request = review_request(role)).time_us != 0 && can_commit() &&
 		   monotonic_us() < request.value + WAIT_US)
@@ -170,10 +231,11 @@ static void write_mark(uint32 role, int64 epoch)
 				  ARGUMENT_INT8(size_notes_run()), ARGUMENT_INT4((int32) GetWALInsertionTimeLine()),
 				  ARGUMENT_INT8(Max(epoch, GetCurrentTimestamp())));
 
-	internal_run(
-		"INSERT INTO nodedb.page_marks AS m VALUES ($1, $2, $3, $4, $5)"
-		" ON CONFLICT (role_key, node_id, run) DO UPDATE SET epoch = greatest(m.epoch, $5)",
-		mark);
+	/* The epochs of a role and node increase even if the node's clock goes back. */
+	internal_run("INSERT INTO nodedb.page_marks SELECT $1, $2, $3, $4, greatest($5, max(epoch) + 1)"
+				 " FROM nodedb.page_marks WHERE (role_key, node_id) = ($1, $2)"
+				 " ON CONFLICT (role_key, node_id, run) DO UPDATE SET epoch = excluded.epoch",
+				 mark);
 	/* Of the runs that have ended, the one that covers most stands for all. */
 	internal_run("DELETE FROM nodedb.page_marks m USING nodedb.page_marks kept"
 				 " WHERE (m.role_key, m.node_id, kept.role_key, kept.node_id) = ($1, $2, $1, $2)"

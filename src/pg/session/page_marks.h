@@ -10,13 +10,14 @@
  * Invariants:
  * 1. A node that gives a role a count has a mark for that role and its own run that covers the table.
  *    It writes one mark per role and run, and renews it only for a newer table or a newer reset.
- * 2. The lease worker writes the mark. On a healthy node the statement waits for that, but only for
- *    a moment, and it never fails. The worker retries until the mark is written or the run ends.
- * 3. A reset's epoch is later than that of every mark. The reset returns once the connected nodes
- *    have applied it, so that they note later counts under the new epoch.
+ * 2. The lease worker writes the mark, also if the disks are full, and retries until the run ends.
+ *    A strong read fails unless the mark is committed. A weaker one waits only for a moment, and so
+ *    does any read on a node that has stopped applying the log, because its repair may need sizes.
+ * 3. A reset's epoch is later than that of every mark. A strong read waits for earlier resets, so
+ *    that its count is noted under the new epoch.
  * 4. Creation times are only in memory. A node that lacks one takes the table for an old one when it
- *    checks a batch. A mark's epoch is at least the time of its writing, so it covers a table from
- *    before the node's run, unless the clocks differ by more than the restart took.
+ *    checks a batch, and cannot give its mark the right epoch. So a mark also covers the tables that
+ *    were created before it was written, whatever the clocks say.
  */
 #ifndef NODEDB_SESSION_PAGE_MARKS_H
 #define NODEDB_SESSION_PAGE_MARKS_H
@@ -25,20 +26,33 @@
 
 #include "nodes/pg_list.h"
 
+/* Added to a role's key in the mark for pg_class.relpages, which is separate from that for sizes. */
+#define PAGE_MARK_RELPAGES 1
+
 typedef struct PageMark
 {
+	uint32 role;
+	bool is_for_relpages;
 	uint32 node;
 	int64 run;		 /* size_notes_run() */
 	uint32 timeline; /* changes when nodedb rebuilds the node */
 	int64 epoch;
+	TransactionId xmin; /* of its row on this node */
 } PageMark;
+
+typedef struct PageReset
+{
+	int64 epoch;		/* or 0 if there was no reset */
+	TransactionId xmin; /* of its row on this node */
+} PageReset;
 
 /* Tables and roles are given by their keys (size_notes.h). */
 
-/* The epoch of the table's last reset, or 0. */
-extern int64 page_marks_last_reset(uint64 table);
-/* The role's PageMarks that cover an epoch, as far as this node has applied them. */
-extern List *page_marks_covering(uint32 role, int64 epoch);
+extern PageReset page_marks_last_reset(uint64 table);
+/* All PageMarks, as far as this node has applied them. */
+extern List *page_marks_list(void);
+/* Invariant 3. Call it before page_marks_last_reset() when a client gets a count. */
+extern void page_marks_await_resets(void);
 /* Invariants 1 and 2. */
 extern void page_marks_require(uint32 role, int64 epoch);
 /* A task of the lease worker. Returns false if work remains. */

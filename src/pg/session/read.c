@@ -911,6 +911,8 @@ run_copy(UtilityCall *call)
 {
 	MemoryContext memory = CurrentMemoryContext;
 
+	if (concerned())
+		read_tids_note_copy((CopyStmt *) call->pstmt->utilityStmt);
 	read_duplicate_forget();
 	PG_TRY();
 	{
@@ -922,6 +924,8 @@ run_copy(UtilityCall *call)
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
+	if (concerned())
+		read_tids_note_copy((CopyStmt *) call->pstmt->utilityStmt);
 }
 
 /* Returns the view that COPY TO reads under, if it needs one of its own. */

@@ -34,6 +34,7 @@
 #include "access/tableam.h"
 #include "access/transam.h"
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
@@ -295,6 +296,25 @@ void read_tids_watch_relpages(QueryDesc *query)
 {
 	if (names_relpages(query->plannedstmt) && !rights_are_nodedbs())
 		(void) watch_class_scans(query->planstate, NULL);
+}
+
+void read_tids_note_copy(const CopyStmt *copy)
+{
+	SysScanDesc scan;
+	HeapTuple row;
+
+	if (copy->is_from || copy->relation == NULL || rights_are_nodedbs() ||
+		(copy->attlist != NIL && !list_member(copy->attlist, makeString("relpages"))) ||
+		RangeVarGetRelid(copy->relation, NoLock, true) != RelationRelationId)
+		return;
+	scan = catalog_scan_all(RelationRelationId);
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_class *form = (Form_pg_class) GETSTRUCT(row);
+
+		tid_pages_estimated(form->oid, (BlockNumber) form->relpages);
+	}
+	catalog_scan_end(scan);
 }
 
 /* ---- statements ---- */

@@ -9,17 +9,24 @@
 #include "scale/remote/sizes.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/size_notes.h"
+#include "util/catalog_scan.h"
+#include "util/monotonic.h"
 #include "util/relation_name.h"
+#include "util/type_oid_range.h"
 
+#include "access/htup_details.h"
 #include "access/parallel.h"
 #include "access/relation.h"
 #include "access/transam.h"
 #include "access/xlog.h"
+#include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
+#include "utils/timestamp.h"
 
 #define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
 #define UNMARKED_ANSWER_MS 1000
@@ -29,18 +36,21 @@ typedef struct Batch
 {
 	Oid relid;
 	BlockNumber pages;
-	SizeNoteKey key; /* of the role's counts */
+	SizeNoteKey key;   /* of the role's counts */
+	SizeNote creation; /* the table's SIZE_NOTE_CREATED */
 	int64 epoch;
-	List *marks;	   /* the role's PageMarks that cover the table */
-	SizeNote estimate; /* the role's SIZE_NOTE_ESTIMATE */
+	BlockNumber relpages;
+	bool may_be_renamed; /* invariant 5 */
+	List *marks;		 /* the role's PageMarks that cover the table */
+	SizeNote estimate;	 /* the role's SIZE_NOTE_ESTIMATE */
 } Batch;
 
-/* The keys of the roles that the session acts for. Returns their number. */
-static int find_role_keys(uint32 keys[2])
+/* The roles that the session acts for. Returns their number. */
+static int find_roles(Oid roles[2])
 {
-	keys[0] = size_notes_role_key(GetSessionUserId());
-	keys[1] = size_notes_role_key(GetOuterUserId());
-	return keys[0] == keys[1] ? 1 : 2;
+	roles[0] = GetSessionUserId();
+	roles[1] = GetOuterUserId();
+	return roles[0] == roles[1] ? 1 : 2;
 }
 
 static SizeNoteKey estimate_key(SizeNoteKey count)
@@ -62,23 +72,25 @@ static int64 find_update_time_us(uint64 table, uint64 relpages)
 static void note_count(Oid relid, uint64 pages, bool is_relpages)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
-	uint32 roles[2];
+	Oid roles[2];
 	int64 epoch;
 
 	if ((MyBackendType != B_BACKEND && !IsParallelWorker()) || !tid_marks_apply_to(relid) ||
 		get_rel_namespace(relid) == nodedb_schema_oid() ||
 		(key.table = size_notes_table_key(relid)) == 0)
 		return;
-	key.source = (uint64) page_marks_last_reset(key.table);
+	page_marks_await_resets();
+	key.source = (uint64) page_marks_last_reset(key.table).epoch;
 	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
-	for (int i = find_role_keys(roles); i-- > 0;)
-	{
-		key.role = roles[i];
-		size_notes_merge(key, pages, Max(epoch, size_notes_run()));
-		if (is_relpages)
-			size_notes_merge(estimate_key(key), pages, -find_update_time_us(key.table, pages));
-		page_marks_require(key.role, epoch);
-	}
+	for (int i = find_roles(roles); i-- > 0;)
+		do
+		{
+			key.role = size_notes_role_key(roles[i]);
+			size_notes_merge(key, pages, Max(epoch, size_notes_run()));
+			if (is_relpages)
+				size_notes_merge(estimate_key(key), pages, -find_update_time_us(key.table, pages));
+			page_marks_require(key.role + (is_relpages ? PAGE_MARK_RELPAGES : 0), epoch);
+		} while (key.role != size_notes_role_key(roles[i])); /* renamed before it was marked */
 }
 
 void tid_pages_measured(Oid relid, uint64 pages)
@@ -97,6 +109,76 @@ void tid_pages_estimated(Oid relid, uint64 pages)
 	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE)
 		foreach (shard, sizes_shards(relid))
 			note_count(lfirst_oid(shard), pages, true);
+}
+
+/* ---- names (invariant 5) ---- */
+
+/* Unlike TransactionIdPrecedes(), this is almost always right if only one of them is very old. */
+static bool is_older(TransactionId xid, TransactionId other)
+{
+	TransactionId next = ReadNextTransactionId();
+
+	return TransactionIdIsNormal(other) &&
+		   (!TransactionIdIsNormal(xid) || next - xid > next - other);
+}
+
+static TransactionId find_xmin(int cache, Oid object)
+{
+	HeapTuple row = SearchSysCache1(cache, ObjectIdGetDatum(object));
+	TransactionId xmin;
+
+	if (row == NULL)
+		return InvalidTransactionId;
+	xmin = HeapTupleHeaderGetRawXmin(row->t_data);
+	ReleaseSysCache(row);
+	return xmin;
+}
+
+/* A table's row type is renamed and moved with it, and changes less often than its pg_class row. */
+static bool may_be_renamed(Relation table, PageReset reset)
+{
+	Oid type = table->rd_rel->reltype;
+	TransactionId since = reset.xmin;
+
+	if (type >= TYPE_OIDS_FIRST && type <= TYPE_OIDS_LAST)
+		return false;
+	if (reset.epoch == 0)
+		since = find_xmin(TYPEOID,
+						  get_rel_type_id(get_relname_relid("page_marks", nodedb_schema_oid())));
+	return is_older(since, find_xmin(TYPEOID, type)) ||
+		   is_older(since, find_xmin(NAMESPACEOID, RelationGetNamespace(table)));
+}
+
+/* Whether the role that has the mark's name now has been unchanged since the mark was written. */
+static bool has_same_role(const PageMark *mark)
+{
+	SysScanDesc scan = catalog_scan_all(AuthIdRelationId);
+	HeapTuple row;
+	bool is_found = false;
+
+	while (!is_found && (row = systable_getnext(scan)) != NULL)
+		is_found = is_older(HeapTupleHeaderGetRawXmin(row->t_data), mark->xmin) &&
+				   size_notes_role_key(((Form_pg_authid) GETSTRUCT(row))->oid) == mark->role;
+	catalog_scan_end(scan);
+	return is_found;
+}
+
+/* The role's key and those that it may have had, as a list of OIDs. */
+static List *list_role_keys(Oid role, const List *marks)
+{
+	List *keys = list_make1_oid(size_notes_role_key(role));
+	TransactionId changed = find_xmin(AUTHOID, role);
+	const ListCell *cell;
+
+	foreach (cell, marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		if (!is_older(changed, mark->xmin) && !list_member_oid(keys, mark->role) &&
+			!has_same_role(mark))
+			keys = lappend_oid(keys, mark->role);
+	}
+	return keys;
 }
 
 /* ---- batches ---- */
@@ -156,15 +238,68 @@ static bool covers_copy(const Batch *batch, const SizeReport *report)
 	return true;
 }
 
-/* Invariant 4. */
+/* ---- invariant 4 ---- */
+
+static bool has_short_estimate(const Batch *batch)
+{
+	return batch->estimate.time_us != 0 && batch->estimate.value < batch->pages;
+}
+
+/* The time of a statistics function's event on the monotonic clock, or PG_INT64_MIN. */
+static int64 find_event_time_us(PGFunction function, Oid relid)
+{
+	LOCAL_FCINFO(call, 1);
+	TimestampTz time;
+
+	InitFunctionCallInfoData(*call, NULL, 1, InvalidOid, NULL, NULL);
+	call->args[0] = (NullableDatum){ObjectIdGetDatum(relid), false};
+	time = DatumGetTimestampTz(function(call));
+	return call->isnull ? PG_INT64_MIN : (int64) monotonic_us() - (GetCurrentTimestamp() - time);
+}
+
+/* Whether the estimate reflects this copy as it was after a time, also thanks to autovacuum. */
+static bool is_estimate_newer(const Batch *batch, int64 time_us)
+{
+	if ((batch->creation.time_us != 0 && (int64) batch->creation.time_us > time_us) ||
+		(batch->estimate.stamp != 0 && -batch->estimate.stamp > time_us))
+		return true;
+	return batch->estimate.value >= batch->relpages &&
+		   (find_event_time_us(pg_stat_get_last_autoanalyze_time, batch->relid) > time_us ||
+			find_event_time_us(pg_stat_get_last_autovacuum_time, batch->relid) > time_us);
+}
+
 static bool has_missed_command(const Batch *batch, const SizeReport *report)
 {
-	const SizeNote *estimate = &batch->estimate;
+	return report->maintained_us != PG_INT64_MIN &&
+		   (batch->estimate.stamp == 0 || report->maintained_us > -batch->estimate.stamp);
+}
 
-	if (estimate->time_us == 0 || estimate->value >= batch->pages ||
-		report->maintained_us == PG_INT64_MIN)
-		return false;
-	return estimate->stamp == 0 || report->maintained_us > -estimate->stamp;
+/* `report` is NULL if the node does not answer. */
+static void check_estimate(const Batch *batch, NdNodeId node, const SizeReport *report)
+{
+	if (!has_short_estimate(batch))
+		return;
+	if (report != NULL && has_missed_command(batch, report))
+		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
+									 "ANALYZE or VACUUM on node %u had not updated it.",
+									 node));
+	if (report == NULL || !is_estimate_newer(batch, report->forgotten_us))
+		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, and node "
+									 "%u cannot confirm that it ran no later ANALYZE or VACUUM.",
+									 node));
+}
+
+/* ---- the check ---- */
+
+static void check_own_mark(const Batch *batch, const PageMark *mark)
+{
+	if (mark->timeline != GetWALInsertionTimeLine())
+		refuse_batch(batch, "Your role has read sizes on this node before it was rebuilt.");
+	if (mark->is_for_relpages &&
+		(mark->run != size_notes_run() ||
+		 size_notes_lost_estimate(estimate_key(batch->key), batch->creation.time_us)))
+		refuse_batch(batch,
+					 "This node no longer knows which pg_class.relpages your role has read.");
 }
 
 static void check_other_node(const Batch *batch, NdNodeId node)
@@ -172,6 +307,10 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 	bool must_answer = is_marked(batch, node);
 	SizeReport report;
 
+	if (must_answer && batch->may_be_renamed)
+		refuse_batch(batch, psprintf("Your role has read sizes on node %u, when the table may have "
+									 "had another name.",
+									 node));
 	if (!size_notes_ask(node, batch->key, must_answer ? MARKED_ANSWER_MS : UNMARKED_ANSWER_MS,
 						&report))
 	{
@@ -179,6 +318,7 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 			refuse_batch(batch, psprintf("Node %u does not answer, and your role has read sizes "
 										 "there.",
 										 node));
+		check_estimate(batch, node, NULL);
 		return;
 	}
 	if (has_lost_counts(batch, node, &report))
@@ -188,40 +328,41 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 		refuse_batch(batch, psprintf("Your role has read the table's size or pg_class.relpages on "
 									 "node %u, which gave " UINT64_FORMAT " pages.",
 									 node, report.pages));
-	if (has_missed_command(batch, &report))
-		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
-									 "ANALYZE or VACUUM on node %u had not updated it.",
-									 node));
+	check_estimate(batch, node, &report);
 }
 
-static List *list_responding_members(void)
+static List *list_members(bool only_responding)
 {
 	const NodedbShared *shared = nodedb_shared;
 	List *nodes = NIL;
 
 	LWLockAcquire(shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < shared->n_members; i++)
-		if (!shared->members[i].witness && shared->member_connected[i] &&
-			!shared->member_health[i].seen.silent)
+		if (!shared->members[i].witness &&
+			(!only_responding ||
+			 (shared->member_connected[i] && !shared->member_health[i].seen.silent)))
 			nodes = lappend_int(nodes, (int) shared->members[i].node);
 	LWLockRelease(shared->status_lock);
 	return nodes;
 }
 
-static void check_role(Batch batch, uint32 role)
+static void check_role(Batch batch, uint32 role, const List *marks)
 {
-	List *nodes = list_responding_members();
+	List *nodes;
 	const ListCell *cell;
 
 	batch.key.role = role;
-	batch.marks = page_marks_covering(role, batch.epoch);
 	batch.estimate = size_notes_get(estimate_key(batch.key));
-	foreach (cell, batch.marks)
+	nodes = list_members(!has_short_estimate(&batch));
+	foreach (cell, marks)
 	{
-		const PageMark *mark = lfirst(cell);
+		PageMark *mark = lfirst(cell);
 
-		if (mark->node == nodedb_shared->self && mark->timeline != GetWALInsertionTimeLine())
-			refuse_batch(&batch, "Your role has read sizes on this node before it was rebuilt.");
+		if (mark->role != role)
+			continue;
+		if (mark->node == nodedb_shared->self)
+			check_own_mark(&batch, mark);
+		batch.marks = lappend(batch.marks, mark);
 		nodes = list_append_unique_int(nodes, (int) mark->node);
 	}
 	foreach (cell, nodes)
@@ -234,28 +375,54 @@ static void check_role(Batch batch, uint32 role)
 static Batch describe_batch(Oid relid)
 {
 	Batch batch = {relid, .key = {size_notes_table_key(relid), .kind = SIZE_NOTE_COUNT}};
-	SizeNote creation = size_notes_get((SizeNoteKey){batch.key.table, 0, SIZE_NOTE_CREATED});
+	PageReset reset = page_marks_last_reset(batch.key.table);
 	Relation table = relation_open(relid, NoLock);
 
 	batch.pages = RelationGetNumberOfBlocks(table);
+	batch.relpages = (BlockNumber) table->rd_rel->relpages;
+	batch.may_be_renamed = may_be_renamed(table, reset);
 	relation_close(table, NoLock);
-	batch.key.source = (uint64) page_marks_last_reset(batch.key.table);
-	batch.epoch = Max((int64) batch.key.source, creation.stamp);
+	batch.key.source = (uint64) reset.epoch;
+	batch.creation = size_notes_get((SizeNoteKey){batch.key.table, 0, SIZE_NOTE_CREATED});
+	batch.epoch = reset.epoch != 0 ? reset.epoch : batch.creation.stamp;
 	return batch;
+}
+
+/* After a rename, the last reset under this name may be that of another table. */
+static List *list_covering_marks(const Batch *batch)
+{
+	List *marks = page_marks_list();
+	ListCell *cell;
+
+	foreach (cell, marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		if (mark->epoch < batch->epoch &&
+			!(batch->may_be_renamed && mark->node != nodedb_shared->self) &&
+			(batch->key.source != 0 || is_older(mark->xmin, (TransactionId) batch->creation.value)))
+			marks = foreach_delete_current(marks, cell);
+	}
+	return marks;
 }
 
 void tid_pages_check(const List *relids)
 {
 	const ListCell *cell;
-	uint32 roles[2];
+	Oid roles[2];
 
 	if (MyBackendType != B_BACKEND || !cluster_runs_0_7() || !tid_marks_are_kept())
 		return;
 	foreach (cell, relids)
 	{
 		Batch batch = describe_batch(lfirst_oid(cell));
+		List *marks = list_covering_marks(&batch);
+		List *keys = NIL;
+		const ListCell *key;
 
-		for (int i = find_role_keys(roles); i-- > 0;)
-			check_role(batch, roles[i]);
+		for (int i = find_roles(roles); i-- > 0;)
+			keys = list_concat_unique_oid(keys, list_role_keys(roles[i], marks));
+		foreach (key, keys)
+			check_role(batch, lfirst_oid(key), marks);
 	}
 }

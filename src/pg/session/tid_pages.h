@@ -14,11 +14,11 @@
  * 3. A node on which the role has a mark (page_marks.h) must answer, and must have lost no count.
  *    Other nodes are asked only while they respond, in case they could not write their mark yet.
  * 4. ANALYZE and VACUUM reach other nodes late or never. A relpages that the role has read here in
- *    the meantime must cover this copy, because it would have been exact on one server.
- *
- * A count escapes these rules if its node has not written the mark, and has restarted or does not
- * respond. It also escapes if its node gave it before applying an earlier reset. Invariant 4 has no
- * marks, so it needs both nodes to keep running.
+ *    the meantime must cover this copy, because it would have been exact on one server. If a node
+ *    cannot rule out such a command, it counts as run. This node must have lost no such relpages.
+ * 5. Roles, and tables that are older than the cluster, are known by their names. A role answers for
+ *    every name that it may have had. Such a table needs a reset if its name may have changed and
+ *    the role has a mark on another node.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H

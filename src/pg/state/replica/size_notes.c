@@ -18,7 +18,7 @@
 #define SET_ENTRIES 16
 #define RECENT_US ((uint64) USECS_PER_DAY)
 #define REQUEST_BYTES 20
-#define REPLY_BYTES 40
+#define REPLY_BYTES 48
 #define NEVER PG_UINT64_MAX /* as an age */
 
 typedef struct NoteEntry
@@ -29,9 +29,12 @@ typedef struct NoteEntry
 
 typedef struct NoteSet
 {
-	slock_t lock;			  /* a leaf; any process may write the other fields under it */
-	int64 displaced_count;	  /* the largest stamp of a displaced SIZE_NOTE_COUNT */
-	int64 displaced_creation; /* the same for SIZE_NOTE_CREATED */
+	slock_t lock;					  /* a leaf; any process may write the other fields under it */
+	int64 displaced_count;			  /* the largest stamp of a displaced SIZE_NOTE_COUNT */
+	int64 displaced_creation;		  /* the same for SIZE_NOTE_CREATED */
+	uint64 displaced_command_us;	  /* the latest time of a displaced SIZE_NOTE_MAINTAINED */
+	uint64 displaced_estimate_us;	  /* the same for SIZE_NOTE_ESTIMATE */
+	uint64 displaced_estimate_source; /* the largest source of such an estimate */
 	NoteEntry entries[SET_ENTRIES];
 } NoteSet;
 
@@ -58,7 +61,10 @@ void size_notes_shmem_init(void *at, bool found)
 	memset(notes, 0, sizeof(Notes));
 	notes->run = GetCurrentTimestamp();
 	for (int i = 0; i < SET_COUNT; i++)
+	{
 		SpinLockInit(&notes->sets[i].lock);
+		notes->sets[i].displaced_command_us = monotonic_us(); /* by the restart */
+	}
 }
 
 int64 size_notes_run(void)
@@ -98,7 +104,7 @@ uint32 size_notes_role_key(Oid role)
 {
 	const char *name = GetUserNameFromId(role, true);
 
-	return name != NULL ? (uint32) hash_name(name, 0) : 0;
+	return name != NULL ? (uint32) hash_name(name, 0) << 1 : 0;
 }
 
 /* ---- notes ---- */
@@ -143,6 +149,22 @@ static NoteEntry *choose_entry(NoteSet *set, uint32 role, uint64 now_us)
 																			   : oldest_of_role;
 }
 
+/* Invariant 2. */
+static void record_displacement(NoteSet *set, const NoteEntry *entry)
+{
+	if (entry->key.kind == SIZE_NOTE_COUNT)
+		set->displaced_count = Max(set->displaced_count, entry->note.stamp);
+	else if (entry->key.kind == SIZE_NOTE_CREATED)
+		set->displaced_creation = Max(set->displaced_creation, entry->note.stamp);
+	else if (entry->key.kind == SIZE_NOTE_MAINTAINED)
+		set->displaced_command_us = Max(set->displaced_command_us, entry->note.time_us);
+	else if (entry->key.kind == SIZE_NOTE_ESTIMATE)
+	{
+		set->displaced_estimate_us = Max(set->displaced_estimate_us, entry->note.time_us);
+		set->displaced_estimate_source = Max(set->displaced_estimate_source, entry->key.source);
+	}
+}
+
 static void store_note(SizeNoteKey key, SizeNote note, bool merges)
 {
 	NoteSet *set = lock_set(&key);
@@ -151,10 +173,7 @@ static void store_note(SizeNoteKey key, SizeNote note, bool merges)
 	if (entry == NULL)
 	{
 		entry = choose_entry(set, key.role, note.time_us);
-		if (entry->key.kind == SIZE_NOTE_COUNT)
-			set->displaced_count = Max(set->displaced_count, entry->note.stamp);
-		if (entry->key.kind == SIZE_NOTE_CREATED)
-			set->displaced_creation = Max(set->displaced_creation, entry->note.stamp);
+		record_displacement(set, entry);
 	}
 	else if (merges)
 		note = (SizeNote){Min(note.value, entry->note.value), Max(note.stamp, entry->note.stamp),
@@ -181,6 +200,16 @@ SizeNote size_notes_get(SizeNoteKey key)
 
 	SpinLockRelease(&set->lock);
 	return note;
+}
+
+bool size_notes_lost_estimate(SizeNoteKey key, uint64 since_us)
+{
+	NoteSet *set = lock_set(&key);
+	bool is_lost =
+		set->displaced_estimate_us > since_us && set->displaced_estimate_source >= key.source;
+
+	SpinLockRelease(&set->lock);
+	return is_lost;
 }
 
 void size_notes_remove(SizeNoteKey key, SizeNote note)
@@ -231,7 +260,7 @@ void size_notes_put_relpages(Oid relid, bool is_by_client)
 void size_notes_put_creation(Oid type)
 {
 	if (type_key(type) != 0)
-		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, 0,
+		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, GetTopTransactionId(),
 					   GetCurrentStatementStartTimestamp());
 }
 
@@ -269,31 +298,43 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 	report->count_id = nd_read_u64(&reply);
 	age_us = nd_read_u64(&reply);
 	report->maintained_us = age_us == NEVER ? PG_INT64_MIN : (int64) (monotonic_us() - age_us);
+	report->forgotten_us = (int64) (monotonic_us() - nd_read_u64(&reply));
 	return true;
 }
 
 CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
+	SizeNoteKey command_key = {.kind = SIZE_NOTE_MAINTAINED};
 	SizeNote count;
 	SizeNote command;
 	NoteSet *set;
 	int64 displaced_epoch;
+	uint64 forgotten_us;
 
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
 	key.table = nd_read_u64(&call->body);
 	key.role = nd_read_u32(&call->body);
 	key.source = nd_read_u64(&call->body);
-	command = size_notes_get((SizeNoteKey){key.table, 0, SIZE_NOTE_MAINTAINED});
+	command_key.table = key.table;
+	command = size_notes_get(command_key);
+	set = lock_set(&command_key);
+	forgotten_us = set->displaced_command_us;
+	SpinLockRelease(&set->lock);
 	count = size_notes_get(key); /* first, because it may be displaced meanwhile */
 	set = lock_set(&key);
 	displaced_epoch = set->displaced_count;
 	SpinLockRelease(&set->lock);
+	/* Without a reset or the creation's note, the table's counts had no reliable epoch. */
+	if (displaced_epoch != 0 && key.source == 0 &&
+		size_notes_get((SizeNoteKey){key.table, 0, SIZE_NOTE_CREATED}).time_us == 0)
+		displaced_epoch = PG_INT64_MAX;
 	nd_buf_u64(reply, (uint64) notes->run);
 	nd_buf_u64(reply, (uint64) displaced_epoch);
 	nd_buf_u64(reply, count.value);
 	nd_buf_u64(reply, count.time_us);
 	nd_buf_u64(reply, command.time_us != 0 ? monotonic_us() - command.time_us : NEVER);
+	nd_buf_u64(reply, monotonic_us() - forgotten_us);
 	return CALL_OK;
 }

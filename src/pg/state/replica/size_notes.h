@@ -5,8 +5,9 @@
  * Invariants:
  * 1. The notes are in shared memory of a fixed size. A new note displaces a recent one only of its
  *    own role if it can, so that monitoring many tables rarely displaces the notes of other roles.
- * 2. A count is never lost silently. A reply names the server's run, and the latest epoch
- *    (session/page_marks.h) from which a count may have been displaced.
+ * 2. A note is never lost silently. A reply names the server's run, the latest epoch
+ *    (session/page_marks.h) from which a count may have been displaced, and the time before which
+ *    a command may have been forgotten.
  * 3. Tables and roles have the same keys on all nodes.
  * 4. Times are from this node's monotonic clock, so other nodes are told ages.
  */
@@ -23,7 +24,7 @@ typedef enum SizeNoteKind
 	SIZE_NOTE_ESTIMATE, /* the same for relpages alone; the stamp is minus the time of its update */
 	SIZE_NOTE_RELPAGES, /* ANALYZE or VACUUM has set a table's relpages to the value */
 	SIZE_NOTE_MAINTAINED, /* a client of this node has run that command */
-	SIZE_NOTE_CREATED,	  /* the stamp is when the origin created a table */
+	SIZE_NOTE_CREATED,	  /* the stamp is the origin's time, and the value the local XID */
 	SIZE_NOTE_SUFFICIENT, /* a node's count has covered this copy; the value is its time_us */
 	SIZE_NOTE_UNMARKED	  /* since the time in the value, a role lacks a mark for the stamp */
 } SizeNoteKind;
@@ -52,6 +53,7 @@ typedef struct SizeReport
 	uint64 pages;		   /* the role's smallest count */
 	uint64 count_id;	   /* changes with each count, and is 0 if there is none */
 	int64 maintained_us;   /* SIZE_NOTE_MAINTAINED was no later than this, or PG_INT64_MIN */
+	int64 forgotten_us;	   /* such a note from before this time may be lost */
 } SizeReport;
 
 extern Size size_notes_shmem_size(void);
@@ -61,12 +63,15 @@ extern void size_notes_shmem_init(void *at, bool found);
 extern int64 size_notes_run(void);
 /* Returns 0 if the table does not exist. */
 extern uint64 size_notes_table_key(Oid relid);
+/* A role's key is even. */
 extern uint32 size_notes_role_key(Oid role);
 
 extern void size_notes_put(SizeNoteKey key, uint64 value, int64 stamp);
 /* Like size_notes_put(), but keep an earlier value that is smaller and a stamp that is larger. */
 extern void size_notes_merge(SizeNoteKey key, uint64 value, int64 stamp);
 extern SizeNote size_notes_get(SizeNoteKey key);
+/* Whether a SIZE_NOTE_ESTIMATE with this key may have been displaced, and be newer than a time. */
+extern bool size_notes_lost_estimate(SizeNoteKey key, uint64 since_us);
 /* Remove the note, unless it has changed since the caller got it. */
 extern void size_notes_remove(SizeNoteKey key, SizeNote note);
 /* The keys of the roles that have a SIZE_NOTE_UNMARKED in this database, as a list of OIDs. */
