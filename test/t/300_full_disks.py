@@ -111,6 +111,7 @@ def drop_uses_the_reserve_of_a_full_log(c):
             for rows in (200, 10, 1):
                 poll("a full log", lambda n=rows: write(c, 1, rows=n) != "ok", SECONDS, 0)
             equal("THE DISK OF THE LOG IS FULL" in local(c, 1, "SELECT nodedb.status()"), True)
+            c.execute(2, "SELECT pg_table_size('old')")  # commits a page mark
             c.execute(2, "DROP TABLE old")
         finally:
             for guard in guards:

@@ -8,6 +8,7 @@
 #include "internal.h"
 #include "state/applier/stuck.h"
 #include "state/member/databases.h"
+#include "state/member/disk_space.h"
 #include "state/member/serving.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/database_workers.h"
@@ -248,6 +249,7 @@ static void write_requested_marks(void *roles)
 {
 	const ListCell *cell;
 
+	disk_space_open_reserve();
 	foreach (cell, (List *) roles)
 		write_mark(lfirst_oid(cell), size_notes_get(request_key(lfirst_oid(cell))).stamp);
 }

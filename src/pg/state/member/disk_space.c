@@ -22,7 +22,7 @@ static bool frees_space(const Node *statement)
 		   IsA(statement, DropOwnedStmt);
 }
 
-static void announce_command(void)
+void disk_space_open_reserve(void)
 {
 	pg_atomic_write_u64(&nodedb_health->frees_space_until_ms, serving_clock_ms() + FREES_SPACE_MS);
 }
@@ -34,7 +34,7 @@ void disk_space_utility(UtilityCall *call)
 		utility_next(call);
 		return;
 	}
-	announce_command();
+	disk_space_open_reserve();
 	is_freeing_space = true;
 	PG_TRY();
 	{
@@ -45,7 +45,7 @@ void disk_space_utility(UtilityCall *call)
 		is_freeing_space = false;
 	}
 	PG_END_TRY();
-	announce_command(); /* it may have waited long for its locks */
+	disk_space_open_reserve(); /* it may have waited long for its locks */
 }
 
 void disk_space_check_write(Relation rel)

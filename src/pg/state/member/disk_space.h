@@ -13,6 +13,9 @@
 	"Drop or truncate tables, delete other files, or enlarge the disks. Writes then resume "       \
 	"automatically."
 
+/* Let the logs use their reserve for a few seconds, if they are full. */
+extern void disk_space_open_reserve(void);
+
 /* Call it before a row version is added. Raises 53100 if the table's nodes lack space. */
 extern void disk_space_check_write(Relation rel);
 
