@@ -48,7 +48,7 @@
 #define REQUEST_IDS (UINT64_C(1) << 62)
 #define ANSWER_MS 2000
 #define PAUSE_MIN_MS 1000
-#define PAUSE_MAX_MS 32000
+#define PAUSE_MAX_MS 2000 /* an emptied server must get a call within nodedb.init_wait */
 /*
  * How long one address is tried. The limits exceed the transport's shortest and longest connection
  * attempts.

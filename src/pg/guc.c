@@ -11,6 +11,7 @@
 #include "util/slot_wal.h"
 #include "state/applier/parallel_appliers.h"
 #include "state/commit/slow_commits.h"
+#include "state/member/assembly.h"
 #include "state/member/http_listen.h"
 #include "state/member/node_keys.h"
 #include "state/member/listen_address.h"
@@ -266,6 +267,21 @@ static const Setting settings[] = {
 	 "that reaches one other node learns the remaining addresses.",
 	 STRING_VALUE(&nodedb_addresses, ""),
 	 .check_string = check_addresses},
+	{"nodedb.peers", PGC_POSTMASTER, 0,
+	 "Lists the servers (host[:port], separated by commas) with which an empty server joins or "
+	 "creates a cluster by itself.",
+	 "Use the same list on every server. The environment variable NODEDB_PEERS sets the default.",
+	 STRING_VALUE(&nodedb_peers, ""),
+	 .check_string = check_addresses},
+	{"nodedb.secret_file", PGC_SIGHUP, GUC_SUPERUSER_ONLY,
+	 "Sets the file with the secret that the servers in nodedb.peers share.",
+	 "If this setting is empty, the secret is in the environment variable NODEDB_SECRET.",
+	 STRING_VALUE(&nodedb_secret_file, "")},
+	{"nodedb.init_wait", PGC_SUSET, GUC_UNIT_MS,
+	 "Sets how long a server watches its node port before it creates a cluster.",
+	 "If a node of an existing cluster connects meanwhile, no cluster is created. 0 turns the "
+	 "check off.",
+	 INT_VALUE(&nodedb_init_wait, 3000, 0, 60000)},
 	{"nodedb.http_listen", PGC_POSTMASTER, 0,
 	 "Sets the address on which the node answers health checks and serves metrics over HTTP.",
 	 "The form is host:port. The host * means all addresses, and the port defaults to 6580. "

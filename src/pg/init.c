@@ -68,6 +68,7 @@
 #include "decoding/decoding.h"
 #include "state/commit/voided.h"
 #include "state/commit/wal_level.h"
+#include "state/member/assembly.h"
 #include "state/member/witness.h"
 #include "state/worker/worker_slots.h"
 
@@ -167,6 +168,7 @@ _PG_init(void)
 		worker_register(WORKER_SLOTS);
 	worker_register(WORKER_RAFT);
 	http_listen_init();
+	assembly_init();
 
 	/* This must come last, because it discards the configured values of settings that are not defined yet. */
 	MarkGUCPrefixReserved("nodedb");

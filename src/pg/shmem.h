@@ -199,6 +199,7 @@ typedef enum CommandKind
 	COMMAND_GROW,
 	COMMAND_ADOPT,				/* INIT, with the tables of another cluster */
 	COMMAND_CHANGE,				/* a planned change (raft_worker/changes.c) */
+	COMMAND_SURVEY,				/* raft_worker/survey_host.c */
 	COMMAND_RECOVER				/* raft_worker/recovery_host.c */
 } CommandKind;
 
@@ -217,12 +218,13 @@ typedef struct NodedbCommand
 	NdNodeId	node;
 	char		name[ND_NAME_MAX];
 	char		seeds[HOST_PORT_LIST_MAX * ND_ADDRESS_MAX];	/* JOIN */
-	char		token[256];		/* JOIN; CHANGE: the secret of a new one */
+	char		token[256];		/* JOIN; INIT, ADOPT, CHANGE: the secret of a new one, or empty for a random one */
 	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (node_properties.h) */
 	bool		witness;		/* JOIN */
 	/* answer */
 	pg_atomic_uint32 done;
 	NdStatus	status;
+	uint32		verdict;		/* SURVEY: a SurveyVerdict */
 	int			sqlerrcode;		/* 0: that of the status */
 	char		text[512];		/* what went wrong, or the result (the token of INIT) */
 	char		detail[8192];	/* may be empty, like the next */

@@ -268,6 +268,13 @@ static void on_removed(void *ctx)
 	upper->removed(upper->ctx);
 }
 
+static void on_member_called(void *ctx, const char *peer_address)
+{
+	const TransportCallbacks *upper = &((Detour *) ctx)->callbacks;
+
+	upper->member_called(upper->ctx, peer_address);
+}
+
 /* ---- what the driver calls ---- */
 
 static Transport *links_of(Transport *t)
@@ -431,6 +438,7 @@ NdStatus detour_create(const DetourConfig *detour_config, const TransportConfig 
 		.ctx = d,
 		.join_request = callbacks->join_request != NULL ? on_join_request : NULL,
 		.removed = callbacks->removed != NULL ? on_removed : NULL,
+		.member_called = callbacks->member_called != NULL ? on_member_called : NULL,
 	};
 	NdStatus status;
 

@@ -269,6 +269,17 @@ void tcp__handshake_begin(Tcp *tcp, Conn *c)
 	send_preamble(tcp, c, c->preamble);
 }
 
+/* Every dialer without the join key is a member, and expects a node at this address. */
+static bool turn_away_member(Tcp *tcp, Conn *c)
+{
+	if (tcp->hello.node != 0 || tcp->callbacks.member_called == NULL ||
+		(c->peer_flags & PREAMBLE_JOIN_KEY) != 0)
+		return false;
+	tcp->callbacks.member_called(tcp->callbacks.ctx, c->address);
+	tcp__peer_close(tcp, c, "this server is not a node");
+	return true;
+}
+
 void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	Preamble theirs = preamble_read(data);
@@ -282,7 +293,7 @@ void tcp__handshake_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 		c->preamble = own_preamble(tcp, c);
 		send_preamble(tcp, c,
 					  (Preamble){c->preamble.certificate, has_flags ? c->preamble.flags : 0});
-		if (c->state == CONN_CLOSED)
+		if (c->state == CONN_CLOSED || turn_away_member(tcp, c))
 			return;
 	}
 	else if (!has_flags && tcp__allows_legacy(tcp))

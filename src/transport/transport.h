@@ -105,12 +105,14 @@ typedef struct TransportCallbacks
 	void		(*join_request)(void *ctx, uint64_t request_id, const uint8_t *data, size_t len);
 	/* An authenticated member has refused a request because this node was removed from the cluster. May be NULL. */
 	void		(*removed)(void *ctx);
+	/* With self = 0: a caller that claims to be a member of some cluster was disconnected. The claim is not authenticated. May be NULL. */
+	void		(*member_called)(void *ctx, const char *peer_address);
 } TransportCallbacks;
 
 typedef struct TransportConfig
 {
 	uint64_t	cluster_id;
-	NdNodeId	self;			/* 0: not a member yet; only transport_request() works */
+	NdNodeId	self;			/* 0: not a member yet; only requests work */
 	uint32_t	incarnation;
 	const char *listen;			/* host:port to bind; NULL: do not listen */
 	const char *tls_cert_file;	/* PEM; all three or none. With them both sides must present a certificate of this CA. Read again when they have changed. */

@@ -110,6 +110,6 @@ def plain_server(c, *lines):
     server.first_oid = untidy.first_oid(i)
     server.initdb("\n".join([cluster.CONF, *untidy.settings(i, server.programs),
                              "shared_preload_libraries = 'pg_stat_statements'",
-                             "cluster_name = '15/main'", *lines]))
+                             "cluster_name = '15/main'", cluster.NO_INIT_WAIT, *lines]))
     server.start()
     return server

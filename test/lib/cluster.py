@@ -52,6 +52,8 @@ shared_preload_libraries = 'nodedb'
 nodedb.listen = '{host}:{listen}'
 nodedb.database = '{database}'
 """
+# Older releases do not know this setting.
+NO_INIT_WAIT = "nodedb.init_wait = 0\n"
 
 def poll(what, condition, seconds=READY_SECONDS, interval=0.1):
 	"""Wait until condition() is true and return what it gave; an Error of the server counts as "not yet", but not one in the SQL."""
@@ -475,7 +477,7 @@ class Cluster:
 		self._save()
 		if self.untidy:
 			server.first_oid = untidy.first_oid(i)
-		server.initdb(CONF + NODEDB_CONF + "\n".join((untidy.settings(i, self.programs) if self.untidy else []) + self.conf))
+		server.initdb(CONF + NODEDB_CONF + NO_INIT_WAIT * (self.programs == BIN) + "\n".join((untidy.settings(i, self.programs) if self.untidy else []) + self.conf))
 		if self.network:
 			server.allow(self.network.address(0) + "/24")
 		server.start()

@@ -8,11 +8,13 @@
  *   sim --twice ...              every run twice
  *   sim --mutant NAME ...        with a planted bug (a build with -DND_MUTANTS); stops at the first failure
  *   sim --list-mutants
+ *   sim [--mutant NAME] --assembly   servers that join or create a cluster by themselves (assembly.c)
  *
  * The last lines are what the runs met, how to repeat what failed, and "N passed, M failed"; exit 1 when M > 0. Time only decides when to stop, never what a
  * run does.
  */
 #include "sim.h"
+#include "assembly.h"
 #ifdef ND_MUTANTS
 #include "../../src/core/base/mutant.h"
 #endif
@@ -53,7 +55,7 @@ typedef struct Outcome
 
 static int usage(void)
 {
-	fprintf(stderr, "usage: sim --seed N [--trace] | --seeds A..B | --seconds S [--from N]  [--jobs J] [--twice] [--mutant NAME] | --list-mutants\n");
+	fprintf(stderr, "usage: sim --seed N [--trace] | --seeds A..B | --seconds S [--from N]  [--jobs J] [--twice] [--mutant NAME] | --list-mutants | --assembly\n");
 	return 2;
 }
 
@@ -235,6 +237,8 @@ int main(int argc, char **argv)
 			plan.twice = true;
 		else if (strcmp(argv[i], "--list-mutants") == 0)
 			return list_mutants();
+		else if (strcmp(argv[i], "--assembly") == 0)
+			return sim_assembly();
 		else if (value == NULL)
 			return usage();
 		else if (strcmp(argv[i], "--seed") == 0)

@@ -149,7 +149,9 @@ if [ "${1:-}" = --one ]; then
 	[[ $name != PROGRESS_* && $name != DETOUR_* ]] || SEEDS=$LASTING_SEEDS
 	[[ $ON_SUBSETS != *" $name "* ]] || SEEDS=$SUBSET_SEEDS
 	[[ $ON_HEALING != *" $name "* && $name != PLACEMENT_* ]] || SEEDS=$HEALING_SEEDS
-	output=$(timeout "$SECONDS_EACH" "$SIM" --mutant "$name" --seeds "$SEEDS" 2>&1)
+	runs=(--seeds "$SEEDS")
+	[[ $name != SURVEY_* ]] || runs=(--assembly)
+	output=$(timeout "$SECONDS_EACH" "$SIM" --mutant "$name" "${runs[@]}" 2>&1)
 	code=$?
 	caught=$(printf '%s\n' "$output" | sed -n 's/^caught by \(.*\) after \([0-9]*\) seeds$/\2 | \1/p')
 	if [ -n "$caught" ]; then

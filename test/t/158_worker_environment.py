@@ -17,10 +17,10 @@ HERE = os.path.dirname(os.path.realpath(__file__))
 
 # A new kind of worker must be added to one of these lists.
 WITHOUT_DATABASE = {"raft worker", "guard", "http", "copy cleaner", "queue worker", "sessions",
-                    "copy sender", "vacuum pacer"}
+                    "copy sender", "vacuum pacer", "assembler"}
 WITHOUT_USER_CODE = {"leases", "slots", "role commands", "notifier", "stream barriers", "survey",
                      "database cleanup", "token sweep", "comparison queue", "copy receiver",
-                     "copy inspector", "database builder"}
+                     "copy inspector", "database builder", "assembly step"}
 WITH_USER_CODE = {"applier", "parallel applier", "bulk applier", "prefetcher", "branch",
                   "index builder", "shard builder", "database task", "replica mover", "statistics",
                   "comparer", "reader", "repair", "index rebuilder"}

@@ -107,13 +107,18 @@ def check_and_init(c):
     c.execute(1, "DROP EXTENSION nodedb")
     c.execute(1, "CREATE TABLE kept AS SELECT 1 AS id", database="postgres")
 
+    nodedb(server, "init", "--token-file", server.log, status=1, says="already exists")
     path = os.path.join(c.dir, "token")
     done = nodedb(server, "init", "--listen", address(server) + " \n", "--name", "node1",
                   "--token-file", path, says='node 1 "node1" is ready')
     equal((done.stdout, os.stat(path).st_mode & 0o777), ("", 0o600))
     with open(path, encoding="ascii") as file:
         c.token = file.read().strip()
-    nodedb(server, "init", "--token-file", path, status=1, says="already exists")
+    nodedb(server, "init", "--listen", address(server), "--name", "node1", "--token-file", path,
+           says="nothing was changed")
+    with open(path, encoding="ascii") as file:
+        equal(file.read().strip(), c.token)
+    equal(nodedb(server, "init", says="cannot be shown again").stdout, "")
     nodedb(server, "init", "--listen", "127.0.0.1:1", status=1, says="already")
     equal(c.value(1, "SHOW nodedb.listen"), address(server))
     nodedb(server, "drain", status=1, says="Nothing was changed. The only node")
@@ -144,7 +149,11 @@ def join(c):
     for text, encoding in (("%s\r\n", "utf-8-sig"), ("%s\r\n", "utf-16"), ('"%s"', "ascii")):
         with open(path, "wb") as file:
             file.write((text % c.token).encode(encoding))
-        nodedb(second, *arguments, "--token-file", path, status=1, says='"nodedb ready --wait"')
+        nodedb(second, *arguments, "--token-file", path, says="nothing was changed")
+    nodedb(second, *arguments, "--token", c.token, says="nothing was changed")
+    nodedb(second, *arguments, "--token", "ndb1.1.tls1", status=1, says="another cluster")
+    nodedb(second, *arguments[:-1], "other", "--token", c.token, status=1,
+           says='"nodedb ready --wait"')
 
 
 @needs(join)

@@ -237,6 +237,11 @@
 	X(FLOW_DISTANCE_IS_BACKLOG, "the round trip to a voter counts as its backlog") \
 	X(STORE_CUT_DAMAGE, "recovery cuts at a bad checksum, whatever stands behind it") \
 	X(STORE_ACK_BEFORE_SYNC, "a flush is called durable before its fdatasync has finished") \
+	X(SURVEY_SILENT_IS_EMPTY, "a peer that does not answer counts as having no cluster") \
+	X(SURVEY_ANY_LIST, "a server creates a cluster although a peer has another list") \
+	X(SURVEY_ANY_PEER_CREATES, "a server that is not the first of the list creates a cluster") \
+	X(SURVEY_ONE_ROUND, "one round of answers is enough to create a cluster") \
+	X(SURVEY_IGNORES_RESTART, "a peer may restart between the two rounds that create a cluster") \
 	X(STORE_FORGET_SUFFIX, "a truncated suffix comes back at recovery") \
 	X(STORE_DROP_HARD_STATE, "hard states are not written again at the beginning of a segment") \
 	X(STORE_STALE_RECORDS, "old bytes of a recycled segment are taken for new ones") \

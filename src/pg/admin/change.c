@@ -414,7 +414,6 @@ Datum nodedb_rotate_token(PG_FUNCTION_ARGS)
 {
 	NodedbCommand *c = command_begin_change(NODE_CHANGE_TOKEN, 0, 0);
 
-	c->token[0] = '\0';
 	PG_RETURN_TEXT_P(cstring_to_text(command_wait(c, COMMAND_CHANGE)->text));
 }
 

@@ -1,6 +1,7 @@
 /*
  * cluster.c: SQL functions that change the cluster. Each leaves a command for the raft worker in shared memory and waits for its answer.
  */
+#include "admin/assembler.h"
 #include "admin/command.h"
 #include "admin/diagnose.h"
 #include "admin/replica_moves.h"
@@ -99,6 +100,7 @@ NodedbCommand *command_begin(void)
 				 errhint("Try again in 30 seconds.")));
 	pg_atomic_write_u32(&c->done, 0);
 	c->detail[0] = '\0';
+	strlcpy(c->token, assembler_token_secret(), sizeof(c->token));
 	c->pid = MyProcPid;
 	c->pgprocno = pg_procno(MyProc);
 	return c;
@@ -261,6 +263,7 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 	char *token;
 	char *objects;
 
+	assembler_refuse_manual_call();
 	/* The replicated tables of an unfinished adoption are its own. */
 	if (!adopts || adoption_phase() == ADOPTION_NONE)
 		refuse_used_database();
@@ -274,6 +277,7 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 		replica_moves_check_factor(PG_GETARG_INT32(5), groups);
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		listen_address_check_first_node();
+	assembler_refuse_used_address();
 	if (adopts)
 	{
 		adoption_run(fcinfo, groups, create_adopted_cluster);
@@ -330,6 +334,7 @@ Datum nodedb_join_cluster(PG_FUNCTION_ARGS)
 		debug_query_string = "SELECT nodedb.join_cluster(...)";
 		pgstat_report_activity(STATE_RUNNING, debug_query_string);
 	}
+	assembler_refuse_manual_call();
 	if (adopts && is_witness)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("a witness cannot adopt tables")));

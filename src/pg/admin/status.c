@@ -5,6 +5,7 @@
  * running. The effects and remedies follow, then the nodes, and then the groups.
  */
 #include "state/member/adoption_state.h"
+#include "state/member/assembly.h"
 #include "nodedb.h"
 
 #include "bulk.h"
@@ -231,6 +232,10 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 				  "delete rows. DROP and TRUNCATE still work.\n  "
 				  "what to do: To create a new cluster with this data, run SELECT "
 				  "nodedb.adopt_cluster(). The old cluster is not affected.");
+	else if (assembly_is_pending())
+		appendStringInfoString(&out, "not in a cluster: this server is asking its peers "
+									 "(nodedb.peers)\n  what to do: If this lasts, see the server "
+									 "log for what the server is waiting for.");
 	else if (state == MEMBER_NONE)
 		appendStringInfoString(&out, "not in a cluster: call nodedb.init_cluster() to create "
 									 "one, or nodedb.join_cluster() to join one");

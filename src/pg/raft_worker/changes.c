@@ -61,9 +61,9 @@ void changes_turn(void)
 		recovery_host_turn(c);
 	if (kind != COMMAND_CHANGE)
 		return;
-	if (c->change.kind == NODE_CHANGE_TOKEN && c->token[0] == '\0')
+	if (c->change.kind == NODE_CHANGE_TOKEN)
 	{
-		if (!command_make_secret(c->token))
+		if (c->token[0] == '\0' && !command_make_secret(c->token))
 		{
 			command_finish(ND_IO, ERRCODE_INTERNAL_ERROR, NULL, "could not generate random bytes");
 			return;

@@ -13,6 +13,7 @@
 #include "keys.h"
 #include "state/member/listen_address.h"
 #include "state/member/zone.h"
+#include "survey_host.h"
 #include "witness_host.h"
 
 #include "node/address.h"
@@ -186,8 +187,9 @@ static void run_init(NodedbCommand *c)
 		}
 		memset(&cmd, 0, sizeof(cmd));
 		cmd.active = true;
+		strlcpy(cmd.token.secret, c->token, sizeof(cmd.token.secret));
 		if (!pg_strong_random(&cmd.token.cluster_id, sizeof(cmd.token.cluster_id)) ||
-			!command_make_secret(cmd.token.secret))
+			(cmd.token.secret[0] == '\0' && !command_make_secret(cmd.token.secret)))
 			ereport(ERROR,
 					(errcode(ERRCODE_INTERNAL_ERROR), errmsg("could not generate random bytes")));
 		/* A restored backup has the key of the node that it was taken from. */
@@ -426,7 +428,7 @@ void command_answer(void *ctx, uint64_t request_id, bool ok, const uint8_t *data
 {
 	Seed *seed;
 
-	if (copies_answer(request_id, ok, data, len))
+	if (survey_host_answer(request_id, ok, data, len) || copies_answer(request_id, ok, data, len))
 		return;
 	if ((rw.node != NULL && node_take_answer(rw.node, request_id, ok, data, len)) ||
 		removal_check_answer(request_id, ok, data, len) || !cmd.active)
@@ -465,6 +467,8 @@ static bool answer_visitor(uint64 request_id, const uint8 *data, size_t len, boo
 
 static void take_visitor(uint64 request_id, const uint8 *data, size_t len, bool only_joins)
 {
+	if (survey_host_request(request_id, data, len))
+		return;
 	if (rw.node == NULL)
 	{
 		(void) rw.transport->ops->answer(rw.transport, request_id, NULL, 0);
@@ -502,6 +506,7 @@ void command_join_request(void *ctx, uint64_t request_id, const uint8_t *data, s
 void command_tick(void)
 {
 	seeds_tick(&cmd.seeds, TICK_MS);
+	survey_host_tick();
 	cmd.ticks_left--;
 	if (rw.node == NULL || rw.transport == NULL)
 		return;
@@ -688,6 +693,9 @@ void command_run(void)
 				break;
 			case COMMAND_JOIN:
 				run_join(c);
+				break;
+			case COMMAND_SURVEY:
+				survey_host_run(c);
 				break;
 			case COMMAND_REMOVE:
 				run_remove(c);

@@ -53,16 +53,29 @@ WireKey keys_to_register(bool tls_required)
 	return nodedb_register_key || tls_required ? own_key : (WireKey){{0}};
 }
 
-void keys_use_token(const JoinToken *token)
+static void set_trust_with_token(TransportTrust *trust, const JoinToken *token)
 {
-	TransportTrust trust = {.has_join_key = true, .join_may_fall_back = !token->tls_only};
 	uint8 hash[WIRE_TOKEN_HASH_BYTES];
 
-	wire_token_hash(token->secret, strlen(token->secret), hash);
-	node_join_key(hash, trust.join_key);
-	rw.transport->ops->set_trust(rw.transport, &trust);
+	trust->has_join_key = token != NULL;
+	if (token != NULL)
+	{
+		wire_token_hash(token->secret, strlen(token->secret), hash);
+		node_join_key(hash, trust->join_key);
+	}
+	rw.transport->ops->set_trust(rw.transport, trust);
 	explicit_bzero(hash, sizeof(hash));
-	explicit_bzero(&trust, sizeof(trust));
+	explicit_bzero(trust, sizeof(*trust));
+}
+
+void keys_use_token(const JoinToken *token)
+{
+	set_trust_with_token(&(TransportTrust){.join_may_fall_back = !token->tls_only}, token);
+}
+
+void keys_use_for_survey(const JoinToken *token)
+{
+	set_trust_with_token(&(TransportTrust){.require_tls = true}, token);
 }
 
 void keys_note_refusal(const char *address, const char *text)

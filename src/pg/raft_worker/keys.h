@@ -21,6 +21,8 @@ extern WireKey keys_to_register(bool tls_required);
 
 /* Let the transport of a joining server authenticate itself and its seeds with the token. */
 extern void keys_use_token(const JoinToken *token);
+/* The same for a server that also listens, and accepts no member. The token can be NULL. */
+extern void keys_use_for_survey(const JoinToken *token);
 
 /* Record a refused connection for nodedb.status(). */
 extern void keys_note_refusal(const char *address, const char *text);

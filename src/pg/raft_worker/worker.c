@@ -30,6 +30,7 @@
 #include "join_answer.h"
 #include "keys.h"
 #include "move_host.h"
+#include "survey_host.h"
 #include "witness_host.h"
 
 #include "node/address.h"
@@ -170,6 +171,7 @@ open_port(NdNodeId self, uint64 cluster_id, uint32 incarnation, const char *list
 	callbacks.request = command_request;
 	callbacks.join_request = command_join_request;
 	callbacks.removed = on_removed;
+	callbacks.member_called = survey_host_member_called;
 	callbacks.answer = command_answer;
 	callbacks.log = raft_worker_log;
 	/* A detour should be in place before an election starts, and before the silent link is closed. */

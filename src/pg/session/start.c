@@ -11,12 +11,13 @@
  *    because an application's clients must leave that node.
  * 4. Administrators, monitoring and replication are admitted unless the node is starting or drained. They then learn why it refuses their statements.
  *    A starting node admits them too once it is stuck (../state/applier/stuck.h), as an exception to invariant 1.
- * 5. A server that is not a member of a cluster admits everybody.
+ * 5. A server that is not a member of a cluster admits everybody, unless it has nodedb.peers. Such a server refuses sessions in all databases until it has caught up for the first time.
  */
 #include "session.h"
 
 #include "hooks.h"
 #include "state/member/membership.h"
+#include "state/member/assembly.h"
 #include "state/member/databases.h"
 #include "greeting.h"
 #include "state/member/health.h"
@@ -232,6 +233,20 @@ refuse_as_not_serving(const Serving *serving)
 			 errhint(LOCAL_READS_HINT " %s", serving->hint)));
 }
 
+/* Even a failed login gets this error, because the server does not have the cluster's roles yet. */
+static void
+refuse_if_assembling(Port *port)
+{
+	bool		is_new_node = nodedb_peers[0] != '\0' && nodedb_shared->incarnation == 1 && starting();
+
+	if ((assembly_is_pending() || is_new_node) && wants_newest(port))
+		ereport(FATAL,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("this server has not joined its cluster yet"),
+				 errdetail("The server joins or creates a cluster automatically, because nodedb.peers is set."),
+				 errhint(LOCAL_READS_HINT " The server log says what the server is waiting for.")));
+}
+
 /* What start_authentication() has found, for check_with_settings(). */
 static struct
 {
@@ -282,6 +297,8 @@ is_replicated(Port *port)
 void
 start_authentication(Port *port, int status)
 {
+	if (status != STATUS_EOF && nodedb_shared != NULL)
+		refuse_if_assembling(port);
 	if (status == STATUS_ERROR && nodedb_shared != NULL)
 		stale_login_note_failure();
 	if (status != STATUS_OK || nodedb_shared == NULL)

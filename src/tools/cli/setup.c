@@ -10,6 +10,7 @@
  */
 #include "member.h"
 #include "own_objects.h"
+#include "repeat.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -234,13 +235,18 @@ ExitStatus command_init(const Options *options)
 	int output = STDOUT_FILENO;
 	Setup setup;
 	char *token = NULL;
+	ExitStatus status;
 
+	if (!open_server(&setup, options))
+		return server_report(&setup.server);
+	if (setup.is_member && repeat_is_finished(&setup.server, options, NULL, &status))
+		return status;
 	if (to_file && access(options->token_file, F_OK) == 0)
 	{
 		report_error("file \"%s\" already exists", options->token_file);
 		return EXIT_FAILED;
 	}
-	if (!open_server(&setup, options) || !prepare_server(&setup, options))
+	if (!prepare_server(&setup, options))
 		return report_failed_preparation(&setup);
 	/* The token is shown only once, so the file must be writable before the cluster exists. */
 	if (to_file)
@@ -424,9 +430,12 @@ ExitStatus command_join(const Options *options)
 	Server *member = NULL;
 	Member replaced;
 	Setup setup;
+	ExitStatus status;
 
 	if (!open_server(&setup, options))
 		return server_report(&setup.server);
+	if (setup.is_member && repeat_is_finished(&setup.server, options, token, &status))
+		return status;
 	if (options->against != NULL && !setup.is_member)
 	{
 		member = &against;

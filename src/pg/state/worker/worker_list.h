@@ -114,6 +114,15 @@ WORKER(STATISTICS, "nodedb statistics", nodedb_statistics_main,
 	   .connection = CONNECT_GIVEN, .exits_quietly = true, .stored = STORED_FOR_USER_CODE,
 	   .fixed = NO_WAIT)
 
+/* ---- Joining or creating a cluster automatically ---- */
+
+/* admin/assembler.c: starts the steps below until the server is a member, and then exits. */
+WORKER(ASSEMBLER, "nodedb assembler", nodedb_assembler_main,
+	   .connection = CONNECT_NONE, .restart = RESTART_ALWAYS)
+/* admin/assembler.c: creates the home database, or asks the peers and acts on their answers. */
+WORKER(ASSEMBLY_STEP, "nodedb assembly step", nodedb_assembly_step_main,
+	   .connection = CONNECT_GIVEN, .fixed = "synchronous_commit=local")
+
 /* ---- Cleanup ---- */
 
 /* worker_tasks.c: finds unfinished work in idle databases after a restart. */
