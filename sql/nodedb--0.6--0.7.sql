@@ -80,6 +80,62 @@ COMMENT ON FUNCTION reset_ctids IS
 	'across transactions. '
 	'You must own the table. A rollback does not undo the call.';
 
+-- ---- settings that belong to the cluster (src/pg/operate/settings/README.md) ----
+
+CREATE TABLE shared_settings (name text COLLATE "C" PRIMARY KEY, value text, base text,
+							  version int NOT NULL) USING nodedb;
+COMMENT ON TABLE shared_settings IS
+	'The cluster''s settings and access rules, in the home database (internal).';
+CREATE TABLE settings_versions (name text COLLATE "C" PRIMARY KEY, version int NOT NULL)
+	USING nodedb;
+COMMENT ON TABLE settings_versions IS
+	'The newest stored and the newest loaded version of nodedb.shared_settings (internal).';
+REVOKE ALL ON shared_settings, settings_versions FROM PUBLIC;
+
+CREATE FUNCTION share_settings() RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_share_settings' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION share_settings IS
+	'Gives all nodes the settings of this node, and reloads them. From then on, ALTER SYSTEM '
+	'reaches all nodes. A rollback does not undo the call.';
+CREATE FUNCTION share_hba(rules text DEFAULT NULL) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_share_hba' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION share_hba IS
+	'Gives all nodes these rules or this node''s pg_hba.conf, and its pg_ident.conf. The nodes '
+	'then reload. A rollback does not undo the call.';
+
+CREATE FUNCTION show_node_settings(OUT name text, OUT node_id int, OUT node_name text,
+	OUT setting text, OUT pending text, OUT is_local boolean, OUT changes_results boolean,
+	OUT is_always_local boolean)
+	RETURNS SETOF record AS 'MODULE_PATHNAME', 'nodedb_node_settings' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION show_node_settings IS 'The settings of all connected data nodes (internal).';
+CREATE VIEW setting_differences AS
+	SELECT name, node_id, node_name, setting, differs, pending, is_local, changes_results
+	FROM (SELECT *, NOT is_always_local AND coalesce(min(setting) OVER w <> max(setting) OVER w,
+													 false) AS differs
+		  FROM show_node_settings() WINDOW w AS (PARTITION BY name)) s
+	WHERE differs OR pending IS NOT NULL;
+COMMENT ON VIEW setting_differences IS
+	'The settings that differ between the connected data nodes, or wait for a reload or a restart.';
+COMMENT ON COLUMN setting_differences.name IS
+	'The setting, or a configuration file';
+COMMENT ON COLUMN setting_differences.node_id IS
+	'The node';
+COMMENT ON COLUMN setting_differences.node_name IS
+	'Its name';
+COMMENT ON COLUMN setting_differences.setting IS
+	'The value in effect on that node, or the checksum of the file';
+COMMENT ON COLUMN setting_differences.differs IS
+	'True if another node has another value';
+COMMENT ON COLUMN setting_differences.pending IS
+	'reload or restart, if a new value waits for one';
+COMMENT ON COLUMN setting_differences.is_local IS
+	'True if the node keeps this setting for itself';
+COMMENT ON COLUMN setting_differences.changes_results IS
+	'True if a difference can change the result of a statement';
+REVOKE ALL ON FUNCTION share_settings, share_hba, show_node_settings FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION show_node_settings TO pg_read_all_settings;
+GRANT SELECT ON setting_differences TO pg_read_all_settings;
+
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).

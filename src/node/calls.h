@@ -28,6 +28,7 @@ typedef enum CallCommand
 	CALL_ANALYZE = 2,
 	CALL_DATABASE_BUILDER = 3,
 	CALL_SIZE_NOTES = 4,
+	CALL_SETTINGS = 5,
 	CALL_COMMANDS
 } CallCommand;
 

@@ -70,6 +70,9 @@
 #define pg_stat_relid(table) ((table)->t_id)
 #define pg_stat_shared(table) ((table)->t_shared)
 #define pg_backend_status(i) pgstat_fetch_stat_beentry(i)
+#define pg_open_auth_file(path) AllocateFile(path, "r")
+#define pg_tokenize_auth_file(path, file, lines) (void) tokenize_auth_file(path, file, lines, DEBUG3)
+#define pg_close_auth_file(file) FreeFile(file)
 #define pg_all_settings(n) (*(n) = GetNumConfigOptions(), get_guc_variables())
 /* The next of the locks that a process holds in one partition of the lock table. */
 #define pg_next_lock(queue, lock) \
@@ -113,6 +116,9 @@
 #define pg_stat_shared(table) ((table)->shared)
 #define PG_CHECK_PERMISSIONS_PARAMETERS List *range_table, List *permissions, bool raises
 #define pg_backend_status(i) (&pgstat_get_local_beentry_by_index(i)->backendStatus)
+#define pg_open_auth_file(path) open_auth_file(path, ERROR, 0, NULL)
+#define pg_tokenize_auth_file(path, file, lines) tokenize_auth_file(path, file, lines, DEBUG3, 0)
+#define pg_close_auth_file(file) free_auth_file(file, 0)
 #define pg_all_settings(n) get_guc_variables(n)
 #define pg_next_lock(queue, lock) \
 	((PROCLOCK *) pg_next_in_list(queue, (lock) != NULL ? &(lock)->procLink : &(queue)->head, \
@@ -313,5 +319,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 /* Which tables a command includes without naming them. */
 #define PG_REINDEX_DATABASE_INCLUDES_CATALOGS (PG_VERSION_NUM < 160000)
 #define PG_VACUUM_INCLUDES_CHILDREN (PG_VERSION_NUM >= 180000)
+
+/* Whether ALTER SYSTEM accepts a custom setting that the server does not know. */
+#define PG_STORES_UNKNOWN_SETTINGS (PG_VERSION_NUM >= 170000)
 
 #endif

@@ -84,6 +84,8 @@ int			nodedb_max_branches;
 int			nodedb_drain_delay;
 int			nodedb_drain_timeout;
 
+static char *local_settings;
+static int	settings_version;
 static char *forward_tables;
 static int	mend_wait_ms;
 static bool has_planted_bugs;
@@ -306,6 +308,15 @@ static const Setting settings[] = {
 	 "zone.",
 	 STRING_VALUE(&nodedb_zone, ""),
 	 .check_string = zone_check},
+	{"nodedb.local_settings", PGC_SIGHUP, 0,
+	 "Lists settings that this node keeps for itself instead of sharing them with the cluster.",
+	 "Separate the names with commas. A name can contain the wildcard *, and can be pg_hba.conf or "
+	 "pg_ident.conf. ALTER SYSTEM changes a listed setting on this node only.",
+	 STRING_VALUE(&local_settings, "")},
+	{"nodedb.settings_version", PGC_SIGHUP, HIDDEN,
+	 "Shows the version of the cluster's settings that this node has loaded.",
+	 "nodedb writes it into postgresql.auto.conf. It is 0 unless the cluster shares its settings.",
+	 INT_VALUE(&settings_version, 0, 0, INT_MAX)},
 	{"nodedb.tls_cert_file", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,
 	 "Sets the file with this node's TLS certificate (PEM) for the node port.",
 	 "Nodes encrypt their traffic without it. To use your own certificates, set this file, "

@@ -86,6 +86,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	type_oids_utility,			/* gives new types the OIDs in the command's record */
 	transaction_limits_utility, /* protects the limits that an administrator has stored */
 	maintenance_locks_utility,	/* locks each table that the command rebuilds on all nodes */
+	settings_utility,			/* makes ALTER SYSTEM reach all nodes */
 	earlier_utility,
 };
 
@@ -235,6 +236,7 @@ static void inner_authentication(Port *port, int status)
 		earlier.authentication(port, status);
 	walsender_authentication(port, status); /* makes a change stream's positions name this node */
 	start_authentication(port, status);		/* admits no client while the tables are behind */
+	settings_authentication(port, status);	/* waits until the node has loaded new settings */
 }
 
 static void outer_emit_log(ErrorData *error)

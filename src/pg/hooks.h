@@ -76,6 +76,7 @@ extern UtilityHook remote_analyze_utility;
 extern UtilityHook restore_utility;
 extern UtilityHook retry_utility;
 extern UtilityHook sequence_utility;
+extern UtilityHook settings_utility;
 extern UtilityHook transaction_limits_utility;
 extern UtilityHook trust_keys_utility;
 extern UtilityHook type_oids_utility;
@@ -225,6 +226,7 @@ extern void adoption_after_parse(void);
 struct Port;
 typedef void AuthenticationHook(struct Port *port, int status);
 extern AuthenticationHook move_state_authentication;
+extern AuthenticationHook settings_authentication;
 extern AuthenticationHook start_authentication;
 extern AuthenticationHook walsender_authentication;
 

@@ -5,6 +5,7 @@
  * - On demand, it allocates sequence ranges and handles setval() (sequence/lease.c).
  * - When the tables that request them change, it starts this node's workers for index builds,
  *   sharding, comparison and repair.
+ * - It copies the cluster's settings into this node's files (operate/settings).
  * - It starts the worker that repeats ANALYZE on all nodes, and analyzes sharded and remote tables.
  * - About once a minute, it removes expired idempotency keys, publishes this node's extensions,
  *   roles and node properties, and prunes the ledger.
@@ -24,6 +25,7 @@
 #include "ddl/preexisting.h"
 #include "ddl/role/roles.h"
 #include "ddl/type_oids_report.h"
+#include "operate/settings/settings.h"
 #include "state/commit/ledger.h"
 #include "scale/remote/statistics.h"
 #include "sequence/sequence.h"
@@ -116,6 +118,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
+		unfinished = home && !settings_sync(context);
 		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
 		builds |= (requests & DATABASE_WORK_BUILDS) != 0;
@@ -138,7 +141,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 		background_report_statistics();
 		pgstat_report_activity(STATE_IDLE, NULL);
 
-		unfinished = sequences.open > 0 || sequences.late || !tasks_done || builds || pruning;
+		unfinished |= sequences.open > 0 || sequences.late || !tasks_done || builds || pruning;
 		sleep_ms = database_worker_pause(!unfinished, false);
 		statistics_ms = home ? statistics_worker_start_if_due(requests) : IDLE_MS;
 		sleep_ms = Min(sleep_ms, statistics_ms);
@@ -148,7 +151,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 		 * sleep only after an iteration that had nothing to do.
 		 */
 		requests = database_worker_take_requests();
-		if (sequences.done || requests != 0)
+		if (sequences.done || requests != 0 || (home && settings_sync_is_due()))
 			continue;
 		if (sequences.open > 0)
 			background_sleep(retry_ms + MyProcPid % retry_ms); /* jitter */

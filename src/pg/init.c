@@ -31,6 +31,7 @@
 #include "state/member/damage.h"
 #include "operate/copy/copy.h"
 #include "operate/copy/takeover.h"
+#include "operate/settings/settings.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
 #include "ddl/named_objects.h"
@@ -122,6 +123,7 @@ static const ShmemModule modules[] = {
 	{parallel_reads_shmem_size, parallel_reads_shmem_init},
 	{read_index_shmem_size, read_index_shmem_init},
 	{worker_tasks_shmem_size, worker_tasks_shmem_init},
+	{settings_shmem_size, settings_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
 	{aside_list_shmem_size, aside_list_shmem_init},

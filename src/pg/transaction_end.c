@@ -24,6 +24,7 @@ static void at_xact(XactEvent event, void *arg)
 	slots_at_xact(event);		/* has the slot sync worker started for a new slot */
 	aside_list_at_xact(event);	/* announces indexes that were set aside */
 	locality_at_xact(event);	/* ends a move's claim on table locks */
+	settings_at_xact(event);	/* has changed settings written to the files */
 
 	/* Capturing rows runs the code of types and indexes, which may choose stand-in OIDs. */
 	direct_heap_at_xact(event);		   /* captures changes that bypassed the access method */

@@ -48,6 +48,7 @@ extern void advisory_at_xact(XactEvent event);
 extern void sequence_direct_at_xact(XactEvent event);
 extern void sequence_names_at_xact(XactEvent event);
 extern void session_at_xact(XactEvent event);
+extern void settings_at_xact(XactEvent event);
 extern void shards_at_xact(XactEvent event);
 extern void slots_at_xact(XactEvent event);
 extern void slow_commits_at_xact(XactEvent event);

@@ -52,8 +52,9 @@ shared_preload_libraries = 'nodedb'
 nodedb.listen = '{host}:{listen}'
 nodedb.database = '{database}'
 """
-# Older releases do not know this setting.
-NO_INIT_WAIT = "nodedb.init_wait = 0\n"
+NO_INIT_WAIT = "nodedb.init_wait = 0"
+# Tests configure single nodes. A later line "nodedb.local_settings = ''" in `conf` gives a cluster that shares its settings.
+OWN_SETTINGS = "nodedb.local_settings = '*'"
 
 def poll(what, condition, seconds=READY_SECONDS, interval=0.1):
 	"""Wait until condition() is true and return what it gave; an Error of the server counts as "not yet", but not one in the SQL."""
@@ -477,7 +478,8 @@ class Cluster:
 		self._save()
 		if self.untidy:
 			server.first_oid = untidy.first_oid(i)
-		server.initdb(CONF + NODEDB_CONF + NO_INIT_WAIT * (self.programs == BIN) + "\n".join((untidy.settings(i, self.programs) if self.untidy else []) + self.conf))
+		own = [NO_INIT_WAIT, OWN_SETTINGS] * (self.programs == BIN)		# older releases do not know these settings
+		server.initdb(CONF + NODEDB_CONF + "\n".join(own + (untidy.settings(i, self.programs) if self.untidy else []) + self.conf))
 		if self.network:
 			server.allow(self.network.address(0) + "/24")
 		server.start()

@@ -19,6 +19,7 @@ REMOTE, PUSHDOWN, BRANCH, MOVES = ("scale/" + name for name in ("remote", "pushd
                                                                 "moves"))
 COPY, COMPARE, REPAIR, ADOPTION = ("operate/" + name for name in ("copy", "compare", "repair",
                                                                   "adoption"))
+SETTINGS = "operate/settings"
 MAY_USE = {
     "util": set(),
     BASE: set(),
@@ -35,22 +36,24 @@ MAY_USE = {
     "activity": set(),
     "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence", "session",
                  REMOTE},
-    "call": {"activity", "sequence"},
+    SETTINGS: set(),
+    "call": {"activity", "sequence", SETTINGS},
     COMPARE: {"sequence", "session", "capture", REMOTE},
     "ddl": {"activity", "sequence", "session", "locks", "capture", REMOTE},
     "arrays": set(),
     "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", REMOTE},
     "tableam": {"ddl", "session", "locks", "capture", REMOTE},
-    "apply": {REMOTE, COMPARE, "ddl", "largeobject", "sequence", "session", "locks", "capture"},
+    "apply": {REMOTE, COMPARE, "ddl", "largeobject", "sequence", "session", "locks", "capture",
+              SETTINGS},
     MOVES: {"apply", "ddl", "session", REMOTE, "capture"},
     BRANCH: {PUSHDOWN, MOVES, "apply", "ddl", "session", "locks", REMOTE, "capture"},
     REPAIR: {"apply", COMPARE, "tableam"},
     COPY: set(),
     "decoding": {"session", "capture"},
     "raft_worker": {"apply", "call", COPY, "locks", REMOTE, "sequence"},
-    ADOPTION: {"ddl", "sequence", "capture"},
+    ADOPTION: {"ddl", "sequence", "capture", SETTINGS},
     "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,
-              "apply"},
+              "apply", SETTINGS},
     "operate/http": {"admin"},
     "operate/check": set(),
 }

@@ -12,6 +12,7 @@
 #include "catalog/pg_type.h"
 #include "state/applier/aside_list.h"
 #include "operate/compare/compare.h"
+#include "operate/settings/settings.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "state/member/disk_space.h"
@@ -208,6 +209,10 @@ void compare_row_applied(Relation rel, TupleTableSlot *slot)
 }
 
 void wal_mark_row_applied(Relation rel)
+{
+}
+
+void settings_row_applied(Relation rel)
 {
 }
 

@@ -9,6 +9,7 @@
 #include "operate/adoption/adoption.h"
 #include "state/member/adoption_state.h"
 #include "operate/copy/copy.h"
+#include "operate/settings/settings.h"
 #include "state/member/databases.h"
 #include "ddl/ddl.h"
 #include "ddl/dump_mark.h"
@@ -283,6 +284,7 @@ Datum nodedb_init_cluster(PG_FUNCTION_ARGS)
 		adoption_run(fcinfo, groups, create_adopted_cluster);
 		if (has_factor)
 			replica_moves_set_factor(PG_GETARG_INT32(5));
+		settings_share_at_adoption();
 		/* An earlier call may have created the cluster, and only the hash of its token is stored. */
 		return nodedb_rotate_token(fcinfo);
 	}

@@ -13,6 +13,7 @@
 
 #include "capture/lock_chain.h"
 #include "operate/compare/compare.h"
+#include "operate/settings/settings.h"
 #include "largeobject/largeobject.h"
 #include "state/replica/held_rows.h"
 #include "state/applier/index_aside.h"
@@ -376,6 +377,7 @@ static void store_batch(ApplyTable *table)
 			pfree(table->batch_sent[i]);
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
+		settings_row_applied(table->rel);
 		restore_point_row_applied(table->rel, table->batch[i]);
 		compare_row_applied(table->rel, table->batch[i]);
 		wal_mark_row_applied(table->rel);
@@ -848,6 +850,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		pfree(sent);
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
+	settings_row_applied(table->rel);
 	compare_row_applied(table->rel, table->changed);
 	wal_mark_row_applied(table->rel);
 	ExecClearTuple(table->changed);

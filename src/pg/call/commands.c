@@ -4,6 +4,7 @@
 #include "commands.h"
 
 #include "activity/local.h"
+#include "operate/settings/settings.h"
 #include "state/commit/sequence_holder.h"
 #include "state/replica/analyze_requests.h"
 #include "state/replica/size_notes.h"
@@ -15,4 +16,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_ANALYZE] = {SERVED_BY_WORKER, analyze_requests_serve},
 	[CALL_DATABASE_BUILDER] = {SERVED_BY_RAFT_WORKER, database_builders_serve},
 	[CALL_SIZE_NOTES] = {SERVED_BY_RAFT_WORKER, size_notes_serve},
+	[CALL_SETTINGS] = {SERVED_BY_WORKER, settings_serve},
 };

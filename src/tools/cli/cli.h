@@ -65,6 +65,8 @@ extern ExitStatus command_rebuild(const Options *options);
 extern ExitStatus command_remove(const Options *options);
 extern ExitStatus command_resume(const Options *options);
 extern ExitStatus command_rolling_restart(const Options *options);
+extern ExitStatus command_share_hba(const Options *options);
+extern ExitStatus command_share_settings(const Options *options);
 extern ExitStatus command_status(const Options *options);
 
 #endif

@@ -30,7 +30,8 @@ enum
 	REMOVE = 1 << 7,
 	REBUILD = 1 << 8,
 	RESTART = 1 << 9,
-	ALL = (1 << 10) - 1
+	SHARE = 1 << 10,
+	ALL = (1 << 11) - 1
 };
 
 typedef struct Command
@@ -55,6 +56,8 @@ static const Command commands[] = {
 	{"rebuild", REBUILD, 0, command_rebuild, "[NODE]", "replace this node's data with a copy"},
 	{"rolling-restart", RESTART, 600, command_rolling_restart, "",
 	 "restart all nodes, one at a time"},
+	{"share-settings", SHARE, 0, command_share_settings, "", "give all nodes this node's settings"},
+	{"share-hba", SHARE, 0, command_share_hba, "[FILE]", "give all nodes one pg_hba.conf"},
 };
 
 typedef struct Option

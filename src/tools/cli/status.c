@@ -1,9 +1,10 @@
 /*
  * status.c: the commands status and ready.
  *
- * Both read only what the contacted node already knows, so they also work without a majority.
+ * Both need only the contacted node, so they also work without a majority.
  */
 #include "member.h"
+#include "settings.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -112,7 +113,7 @@ static bool print_status(Server *server, bool as_json)
 		putchar('\n');
 	}
 	if (complete)
-		puts(text);
+		settings_print_status(server, text, as_json);
 	if (complete && !as_json)
 		report_equivalents(text);
 	PQclear(rows);

@@ -16,6 +16,7 @@
 
 #include "state/member/databases.h"
 #include "ddl/dump_mark.h"
+#include "operate/settings/settings.h"
 #include "state/member/health.h"
 #include "state/member/membership.h"
 #include "state/replica/replica_status.h"
@@ -282,6 +283,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	state_ask_raft_worker(ADOPTION_REQUEST_FORGET);
 	STOP_EVENT("leaving-forgotten");
 	clean_databases();
+	settings_forget_cluster();
 	membership_forget_restore();
 	(void) rmdir(NODEDB_MEMBER_DIR);
 	state_finish();
