@@ -234,7 +234,9 @@ wait_headway(WaitHeadway *w, int timeout_ms)
 			w->members[at].shown = s->member_shown[i];
 			w->members[at].since = now;
 		}
-		w->members[at].still = TimestampDifferenceExceeds(w->members[at].since, now, timeout_ms);
+		w->members[at].still = TimestampDifferenceExceeds(w->members[at].since, now, timeout_ms) ||
+			(s->member_connected[i] && s->member_health[i].seen.known &&
+			 member_health_reason(&s->member_health[i].seen) == SERVING_NOT_APPLYING);
 		reached &= s->member_shown[i] >= w->goal || w->members[at].still || !s->member_connected[i];
 	}
 	LWLockRelease(s->status_lock);

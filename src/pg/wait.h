@@ -46,7 +46,8 @@ extern void wait_prepared(NdGroupId group, uint64 index, int timeout_ms);
 
 /*
  * Which connected nodes stand still: quarantined, or stuck with an entry. Whoever waits, for as long as it takes, for what other nodes do asks each time that it looks: a node
- * that is connected, has something to apply in the default data group and has shown nothing new for timeout_ms is not worth waiting for. Zero at the beginning.
+ * that is connected, has something to apply in the default data group and has shown nothing new for timeout_ms is not worth waiting for.
+ * Nor is one whose health report says that it applies nothing. Zero at the beginning.
  */
 typedef struct WaitHeadway
 {

@@ -164,6 +164,20 @@ def hung_data_disk(c):
 
 
 @long_test
+def long_work_does_not_wait_for_a_stopped_applier(c):
+    """With these timeouts, a statement that waits for the node outlasts the test's patience."""
+    await_service(c)
+    with load(c), paused(c, SICK, "applier"), c.connect(1) as session:
+        poll("the report of the sick node", lambda: "applies nothing" in local(
+            c, 1, "SELECT nodedb.status()"), SECONDS)
+        session.execute("SET nodedb.commit_timeout = '10min'; SET nodedb.bulk_wait = '10min';"
+                        "SET statement_timeout = '%ds'" % SECONDS)
+        session.execute("INSERT INTO journal SELECT repeat('x', 800) FROM generate_series(1, 4000)")
+        session.execute("CREATE INDEX CONCURRENTLY ON spare (id)")
+    await_service(c)
+
+
+@long_test
 def slow_data_disk(c):
     check_sickness(c, lambda: disk_fault(c, "data", 200), ["FAR BEHIND"])
 

@@ -7,7 +7,8 @@
  * 2. Only a node's latest answer counts. A node whose bulk applier has rolled back is working again.
  * 3. The decision waits for every ready node that answers. It waits for another node only if the
  *    majority needs it.
- * 4. A question about rows waits for every node that makes progress or waits for a bulk applier.
+ * 4. A question about rows waits for every node that makes progress or waits for a bulk applier,
+ *    unless the node reports that it applies nothing.
  */
 #include "worker.h"
 
@@ -148,9 +149,17 @@ static bool is_ready(Asking *a, const NodeMember *member)
 		   member_health_reason(&health) == SERVING_READY;
 }
 
+static bool is_applying_voter(const NodeMember *member)
+{
+	MemberHealth health;
+
+	return member->role == RAFT_VOTER && node_member_health(rw.node, member->node, &health) &&
+		   member_health_reason(&health) != SERVING_NOT_APPLYING;
+}
+
 static bool is_replaying_rows(Asking *a, const NodeMember *member, uint64 now_ms)
 {
-	return is_working(a, member, now_ms) && (member->role == RAFT_VOTER || is_ready(a, member)) &&
+	return is_working(a, member, now_ms) && (is_applying_voter(member) || is_ready(a, member)) &&
 		   now_ms < get_peer(a, member->node)->advanced_ms + a->question.patience_ms;
 }
 
