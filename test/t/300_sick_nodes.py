@@ -193,6 +193,46 @@ def stopped_applier(c):
     check_sickness(c, lambda: paused(c, SICK, "applier"), ["holding up", "not responding"])
 
 
+def check_advisory_locks(c, fault):
+    await_service(c)
+    c.lead(1, 1)
+    with contextlib.ExitStack() as stack:
+        holder, xact_holder, queued, bystander, late = (
+            stack.enter_context(Session(c, SICK)) for _ in range(5))
+        healthy = stack.enter_context(Session(c, 2))
+        holder.execute("SELECT pg_advisory_lock(1)")
+        xact_holder.execute("BEGIN; SELECT pg_advisory_xact_lock(2)")
+        healthy.execute("SELECT pg_advisory_lock(3)")
+        bystander.execute("SELECT pg_advisory_lock(4), pg_advisory_lock(0, 1)")
+        late.execute("SET lock_timeout = '100ms'; SET nodedb.read_consistency = local")
+        queued.start("SELECT pg_advisory_lock(3)")
+        poll("a waiter", lambda: c.value(
+            1, "SELECT count(*) FROM nodedb.advisory_locks WHERE NOT granted") == "1", SECONDS)
+        with load(c), fault():
+            poll("the node not to be ready", lambda: reason(c, SICK), SECONDS)
+            healthy.execute("SET lock_timeout = '5s'; SELECT pg_advisory_unlock(3)")
+            for key in (3, 2, 1):
+                healthy.execute("SELECT pg_advisory_lock(%d)" % key)
+            equal(queued.end(), "57P03")
+            fails("57P03", late.execute, "SELECT pg_advisory_lock(5)")
+        await_service(c)
+        fails("40001", holder.execute, "SELECT 1")
+        fails("40001", xact_holder.execute, "COMMIT")
+        for session in (queued, late):
+            session.execute("SELECT pg_advisory_xact_lock(5)")
+        equal(c.value(1, "SELECT pg_try_advisory_xact_lock(4)"), "f")
+
+
+@long_test
+def advisory_locks_pass_on_from_a_stopped_applier(c):
+    check_advisory_locks(c, lambda: paused(c, SICK, "applier"))
+
+
+@long_test
+def advisory_locks_pass_on_from_a_hung_log_disk(c):
+    check_advisory_locks(c, lambda: hung_log_thread(c))
+
+
 @long_test
 def slow_disks_of_most_nodes_make_no_node_unready(c):
     await_service(c)

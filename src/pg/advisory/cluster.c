@@ -18,6 +18,7 @@
 #include "advisory_internal.h"
 
 #include "state/commit/lock_sessions.h"
+#include "state/member/databases.h"
 #include "locks/waiting.h"
 #include "node/locks.h"
 #include "session/commit.h"
@@ -36,6 +37,7 @@
 
 /* How often a queued session checks again for holders on this node. */
 #define RECHECK_MS 1000
+#define SICK_POLL_MS 50
 
 typedef struct Session
 {
@@ -81,6 +83,37 @@ bool cluster_session(TxnId *session, uint64 *number)
 	*session = mine.id;
 	*number = mine.number;
 	return mine.id.node != 0 && lock_sessions_holds();
+}
+
+/* ---- on a sick node (raft_worker/lock_yield.c) ---- */
+
+uint64 cluster_lock_key(EntryKey lock)
+{
+	return lock_sessions_key(databases_current_id(), lock);
+}
+
+void cluster_raise_sick(void)
+{
+	ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+					errmsg("could not acquire the advisory lock because this node is not ready"),
+					errdetail("The node has fallen behind, and would hold up the other nodes."),
+					errhint("Use another node. See nodedb.status() for the cause.")));
+}
+
+void cluster_await_recovery(void)
+{
+	int limit_ms =
+		LockTimeout > 0 ? Min(LockTimeout, nodedb_commit_timeout) : nodedb_commit_timeout;
+	TimestampTz began = GetCurrentTimestamp();
+
+	while (pg_atomic_read_u32(&lock_sessions->node_is_sick) != 0)
+	{
+		check_applying();
+		CHECK_FOR_INTERRUPTS();
+		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), limit_ms))
+			cluster_raise_sick();
+		latch_wait(SICK_POLL_MS, PG_WAIT_EXTENSION);
+	}
 }
 
 /* ---- the end of a session ---- */
@@ -189,6 +222,7 @@ static SlotState await_answer(EntryKey *lock)
 			lock_waiting_begin((LockWait){
 				.kind = LOCK_WAIT_ADVISORY,
 				.alias = mine.id.counter,
+				.key = cluster_lock_key(*lock),
 				.mode = (lock->mode & LOCK_EXCLUSIVE) != 0 ? KEY_REL_EXCLUSIVE : KEY_REL_SHARE});
 			sleep_ms = time_left(began, RECHECK_MS);
 			(void) lock_waiting_check();

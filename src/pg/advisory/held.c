@@ -27,6 +27,7 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "storage/ipc.h"
 
 typedef struct HeldKey
 {
@@ -133,18 +134,12 @@ static bool acquire_new_lock(EntryKey lock, bool of_session, bool wait)
 	return token != 0;
 }
 
-bool held_lock(EntryKey lock, bool of_session, bool wait)
+static bool acquire_lock(EntryKey lock, bool of_session, bool wait, bool is_new)
 {
 	LOCKTAG tag = held_tag(lock);
 	LOCKMODE mode = held_mode(lock);
-	Held *h = lookup_held(lock, HASH_FIND);
-	bool is_new = h == NULL;
+	Held *h;
 
-	if (is_new && !cluster_is_meant())
-	{
-		advisory_allow_local_locks();
-		return LockAcquire(&tag, mode, of_session, !wait) != LOCKACQUIRE_NOT_AVAIL;
-	}
 	if (is_new && !acquire_new_lock(lock, of_session, wait))
 		return false;
 	/* Acquire PostgreSQL's lock, unless acquire_new_lock() has already done so. */
@@ -171,6 +166,58 @@ bool held_lock(EntryKey lock, bool of_session, bool wait)
 	else if (h->level == 0)
 		h->level = GetCurrentTransactionNestLevel();
 	return true;
+}
+
+/* Otherwise the slot's next owner could be interrupted. */
+static void end_acquisition_at_exit(int code, Datum arg)
+{
+	(void) lock_sessions_end_acquisition();
+}
+
+/* A sick node cancels an acquisition that holds up a healthy node (raft_worker/lock_yield.c). */
+static bool acquire_interruptibly(EntryKey lock, bool of_session, bool wait)
+{
+	static bool registered = false;
+	MemoryContext context = CurrentMemoryContext;
+	volatile bool acquired = false;
+
+	if (!registered)
+		before_shmem_exit(end_acquisition_at_exit, (Datum) 0);
+	registered = true;
+	cluster_await_recovery();
+	lock_sessions_begin_acquisition(cluster_lock_key(lock));
+	PG_TRY();
+	{
+		acquired = acquire_lock(lock, of_session, wait, true);
+	}
+	PG_CATCH();
+	{
+		if (!lock_sessions_end_acquisition() || geterrcode() != ERRCODE_QUERY_CANCELED)
+			PG_RE_THROW();
+		MemoryContextSwitchTo(context);
+		FlushErrorState();
+		cluster_raise_sick();
+	}
+	PG_END_TRY();
+	/* The signal came too late. An error now would hide a session-level lock from the application. */
+	if (lock_sessions_end_acquisition())
+	{
+		pg_usleep(1); /* a system call delivers the signal */
+		QueryCancelPending = false;
+	}
+	return acquired;
+}
+
+bool held_lock(EntryKey lock, bool of_session, bool wait)
+{
+	LOCKTAG tag = held_tag(lock);
+
+	if (lookup_held(lock, HASH_FIND) != NULL)
+		return acquire_lock(lock, of_session, wait, false);
+	if (cluster_is_meant())
+		return acquire_interruptibly(lock, of_session, wait);
+	advisory_allow_local_locks();
+	return LockAcquire(&tag, held_mode(lock), of_session, !wait) != LOCKACQUIRE_NOT_AVAIL;
 }
 
 /* ---- releasing ---- */

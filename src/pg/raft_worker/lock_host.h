@@ -45,5 +45,7 @@ extern void lock_yield_set(bool yields);
 extern bool lock_yield_is_on(void);
 /* Acts on the cluster's waits, which have just been collected. */
 extern void lock_yield_to_waiters(void);
+/* The same for advisory locks, which needs the waits that have no edge too. */
+extern void lock_yield_advisory_locks(const LockGraph *graph);
 
 #endif

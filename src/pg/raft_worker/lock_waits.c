@@ -60,6 +60,8 @@ void lock_waits_show(void *ctx, const LockGraph *graph)
 	}
 	lock_shared->shown_count = count;
 	LWLockRelease(nodedb_shared->status_lock);
+	if (lock_yield_is_on())
+		lock_yield_advisory_locks(graph);
 	showing = false;
 	newly_shown = true;
 	pg_atomic_write_u32(&lock_shared->show_done, show_number);

@@ -7,13 +7,19 @@
  * Invariants:
  * 1. A transaction loses its locks only if it can no longer commit, or has proposed long ago. The
  *    next holder therefore gets no serialization failure.
- * 2. A transaction that blocks no healthy node is left alone, and so are advisory locks.
+ * 2. A transaction that blocks no healthy node is left alone.
+ * 3. An application that knows that it has an advisory lock loses the lock only with its session.
  */
 #include "lock_host.h"
 
+#include <signal.h>
+
+#include "orphans.h"
 #include "worker.h"
 
 #include "apply/kick.h"
+#include "node/locks.h"
+#include "state/commit/lock_sessions.h"
 #include "state/member/cluster_version.h"
 #include "state/member/serving.h"
 #include "state/replica/replica_status.h"
@@ -22,9 +28,11 @@
 #include "storage/procarray.h"
 
 #define COLLECT_MS 100
-#define WAITED_MS 200 /* a shorter wait may end by itself */
+#define WAITED_MS 200		 /* a shorter wait may end by itself */
+#define COMMIT_GRACE_MS 1000 /* terminating a commit leaves its outcome unknown */
 #define EARLIER_WAIT_MS                                                                            \
 	5000 /* a wait that is this much older than the sickness has another cause */
+#define KICK_DETAIL "Its node is not ready, and another node waited for its lock."
 
 static uint64 sick_since_ms; /* 0: the node keeps its locks */
 
@@ -33,7 +41,9 @@ void lock_yield_set(bool yields)
 	static uint64 collected_ms = 0;
 	uint64 now_ms = serving_clock_ms();
 
-	if (!yields || !cluster_runs_0_7())
+	yields = yields && cluster_runs_0_7();
+	pg_atomic_write_u32(&lock_sessions->node_is_sick, yields);
+	if (!yields)
 	{
 		sick_since_ms = 0;
 		return;
@@ -72,14 +82,17 @@ static bool holds_up_healthy_peer(const ShownWait *shown)
 }
 
 /* A short sickness must not abort a migration that others have been waiting for since long before. */
+static bool has_earlier_cause(const LockWait *wait)
+{
+	return wait->age_ms > EARLIER_WAIT_MS + 2 * (serving_clock_ms() - sick_since_ms);
+}
+
 static bool has_long_blocked_others(uint32 pid)
 {
-	uint64 limit_ms = EARLIER_WAIT_MS + 2 * (serving_clock_ms() - sick_since_ms);
-
 	for (uint32 i = 0; i < lock_shared->shown_count; i++)
 		if (lock_shared->shown[i].blocker_node == nodedb_shared->self &&
 			lock_shared->shown[i].blocker_pid == pid &&
-			lock_shared->shown[i].wait.age_ms > limit_ms)
+			has_earlier_cause(&lock_shared->shown[i].wait))
 			return true;
 	return false;
 }
@@ -101,13 +114,88 @@ void lock_yield_to_waiters(void)
 		if (has_long_blocked_others(pid))
 			continue;
 		proc = BackendPidGetProc((int) pid);
-		aborted =
-			proc != NULL && pg_backend(proc) >= 0 &&
-			kick_out(proc, "Its node is not ready, and another node waited for its lock.", false);
+		aborted = proc != NULL && pg_backend(proc) >= 0 && kick_out(proc, KICK_DETAIL, false);
 		if (locks_surrender(lock_service, pid, aborted))
 			ereport(LOG,
 					(errmsg("nodedb: released the locks of process %u, because this node is not "
 							"ready and node %u was waiting for them",
 							pid, lock_shared->shown[i].wait.node)));
+	}
+}
+
+/* ---- advisory locks ---- */
+
+static bool waits_for_healthy_peer(const LockGraph *graph, const LockWait *wait)
+{
+	for (const LockEdge *edge = graph->edges; edge < graph->edges + graph->edge_count; edge++)
+		if (edge->waiter_node == wait->node && edge->waiter_pid == wait->pid &&
+			is_healthy_peer(edge->blocker_node))
+			return true;
+	return false;
+}
+
+/* Returns false if the process in this slot holds no lock that conflicts with the wait. */
+static bool find_blocking_session(uint32 slot, const LockWait *wait, TxnId *session)
+{
+	CertifierAdvisory held;
+
+	if (pg_atomic_read_u32(&lock_sessions->sessions[slot].holds) == 0)
+		return false;
+	*session = (TxnId){.node = nodedb_shared->self,
+					   .incarnation = nodedb_shared->incarnation,
+					   .counter = lock_sessions_of(slot)};
+	for (uint64 i = 0; node_lock(rw.node, i, &held); i++)
+		if (!held.waits && txnid_compare(held.session, *session) == 0 &&
+			lock_sessions_key(held.database, held.lock) == wait->key &&
+			(wait->mode == KEY_REL_EXCLUSIVE || (held.lock.mode & LOCK_EXCLUSIVE) != 0))
+			return true;
+	return false;
+}
+
+static void terminate_holder(uint32 slot, TxnId session, const LockWait *wait)
+{
+	pg_atomic_uint32 *lost = &lock_sessions->sessions[slot].lost;
+	PGPROC *proc = BackendPidGetProc(nodedb_slots[slot].pid);
+
+	if (proc == NULL || pg_atomic_read_u32(lost) != 0)
+		return;
+	if (nodedb_slots[slot].committing)
+	{
+		if (Min(wait->age_ms, serving_clock_ms() - sick_since_ms) < COMMIT_GRACE_MS)
+			return;
+		kill(proc->pid, SIGTERM); /* without `lost`, which would report 40001 */
+	}
+	else
+	{
+		pg_atomic_write_u32(lost, 1);
+		if (!kick_out(proc, KICK_DETAIL, true))
+		{
+			pg_atomic_write_u32(lost, 0); /* it has just begun to commit */
+			return;
+		}
+		orphans_suspect(NODE_LOCK_GROUP, session); /* the process may be hung */
+	}
+	ereport(LOG, (errmsg("nodedb: terminating process %d, because this node is not ready and node "
+						 "%u was waiting for its advisory lock",
+						 proc->pid, wait->node)));
+}
+
+/*
+ * A node that receives no more entries does not know who waits for its advisory locks, and reports
+ * no edges. So the waits are matched by their keys.
+ */
+void lock_yield_advisory_locks(const LockGraph *graph)
+{
+	for (const LockWait *wait = graph->waits; wait < graph->waits + graph->wait_count; wait++)
+	{
+		TxnId session;
+
+		if (wait->kind != LOCK_WAIT_ADVISORY || wait->age_ms < WAITED_MS ||
+			!is_healthy_peer(wait->node) || waits_for_healthy_peer(graph, wait))
+			continue;
+		for (uint32 slot = 0; slot < nodedb_shared->n_slots; slot++)
+			if (!lock_sessions_interrupt(slot, wait->key) && !has_earlier_cause(wait) &&
+				find_blocking_session(slot, wait, &session))
+				terminate_holder(slot, session, wait);
 	}
 }

@@ -34,7 +34,7 @@ is_over(TxnId owner)
 	if (node_sequencer(rw.node) != NULL && sequencer_find(node_sequencer(rw.node), owner) != NULL)
 		return false;
 	for (uint32 i = 0; i < nodedb_shared->n_slots; i++)
-		if (nodedb_slots[i].counter == owner.counter || lock_sessions_of(i) == owner.counter)
+		if (nodedb_slots[i].counter == owner.counter || (lock_sessions_of(i) == owner.counter && pg_atomic_read_u32(&lock_sessions->sessions[i].lost) == 0))
 			return false;
 	return true;
 }

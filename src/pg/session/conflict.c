@@ -35,7 +35,7 @@
 #define KICKED_MESSAGE "could not serialize access due to a conflicting transaction replicated from another node"
 #define KICKED_DETAIL "The replicated transaction changed table \"%s\" and was blocked by a lock that this transaction held."
 #define UNLOCKED_MESSAGE "this session has lost its advisory locks"
-#define UNLOCKED_DETAIL "This node lost contact with the other nodes, and they released its locks. The session has committed nothing since then."
+#define UNLOCKED_DETAIL "This node was not ready or lost contact with the other nodes, so its locks were released. The session has committed nothing since then."
 #define UNLOCKED_HINT "Reconnect, acquire the locks again, and retry the transaction."
 #define VERSIONS_MAX 8			/* of one row, changed again and again by this transaction */
 

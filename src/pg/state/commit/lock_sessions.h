@@ -18,16 +18,26 @@
 
 #define SHOWN_LOCKS 1024
 
+typedef enum LockAcquisition
+{
+	ACQUISITION_NONE = 0,
+	ACQUISITION_RUNNING,	/* the application does not know yet whether it has the lock */
+	ACQUISITION_INTERRUPTED /* the raft worker has sent a cancel signal */
+} LockAcquisition;
+
 typedef struct LockSessions
 {
 	uint32 n_shown; /* this and the next two: raft worker, under status_lock */
 	uint32 n_all;
 	CertifierAdvisory shown[SHOWN_LOCKS];
+	pg_atomic_uint32 node_is_sick; /* raft worker: no lock may be requested */
 	struct
 	{
-		pg_atomic_uint64 counter;	   /* backend; 0: none */
-		pg_atomic_uint32 holds;		   /* backend: it holds at least one lock */
-		pg_atomic_uint32 lost;		   /* raft worker: the process is being terminated */
+		pg_atomic_uint64 counter; /* backend; 0: none */
+		pg_atomic_uint32 holds;	  /* backend: it holds at least one lock */
+		pg_atomic_uint32 lost;	  /* raft worker: the process is being terminated */
+		uint64 wanted_key;		  /* under the slot's kick_lock, like the next */
+		LockAcquisition acquisition;
 	} sessions[FLEXIBLE_ARRAY_MEMBER]; /* by slot */
 } LockSessions;
 
@@ -40,6 +50,20 @@ extern void lock_sessions_shmem_init(void *at, bool found);
 extern void lock_sessions_set(uint64 counter, bool holds);
 extern bool lock_sessions_holds(void);
 extern bool lock_sessions_lost(void);
+
+/* Bracket the acquisition of a lock. The end returns whether it was interrupted. */
+extern void lock_sessions_begin_acquisition(uint64 key);
+extern bool lock_sessions_end_acquisition(void);
+/* Cancel the statement of the backend in this slot if it is acquiring that lock, and return true. */
+extern bool lock_sessions_interrupt(uint32 slot, uint64 key);
+
+/* Identifies a lock on all nodes, in either mode. A collision only interrupts a session needlessly. */
+static inline uint64 lock_sessions_key(uint32 database, EntryKey lock)
+{
+	uint64 space = (uint64) database << 1 | ((lock.mode & LOCK_PAIR) != 0);
+
+	return lock.hash ^ (space * UINT64CONST(0x9e3779b97f4a7c15));
+}
 
 /* Return the lock session of the backend in this slot, or 0. Any process can call this. */
 static inline uint64 lock_sessions_of(uint32 slot)
