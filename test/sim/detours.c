@@ -84,6 +84,11 @@ static bool connected(Transport *t, NdNodeId peer)
 	return detour_of(t)->ops->connected(detour_of(t), peer);
 }
 
+static NdNodeId via(Transport *t, NdNodeId peer)
+{
+	return detour_of(t)->ops->via(detour_of(t), peer);
+}
+
 static NdStatus request(Transport *t, const char *address, uint64_t id, const uint8_t *data,
 						size_t len, uint32_t timeout_ms)
 {
@@ -94,7 +99,8 @@ static const TransportOps checked_ops = {.set_peer = set_peer,
 										 .remove_peer = remove_peer,
 										 .send = send_checked,
 										 .connected = connected,
-										 .request = request};
+										 .request = request,
+										 .via = via};
 
 /* ---- a host's life ---- */
 

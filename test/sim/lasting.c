@@ -45,7 +45,7 @@ void lasting_choose(SimOptions *o, uint64_t seed)
 	o->data_groups = o->data_groups > 4 ? 4 : o->data_groups;
 	o->founded_groups = o->founded_groups > o->data_groups ? o->data_groups : o->founded_groups;
 	o->strange = 0;
-	o->past = false;
+	o->past = seed % 2 == 0; /* after the episodes; the detours must let the node find out */
 	/* Each of these would cost a retransmission timeout. Real links have neither. */
 	o->loss /= 20;
 	o->reorder /= 20;

@@ -105,6 +105,8 @@ static void put_back(Sim *s)
 	}
 	if (store_identity_read(vfs, h->dir, &id, &inode) == ND_OK)
 	{
+		/* With detours it repeats its last incarnation, whose frames the peers have numbered. */
+		h->incarnation -= s->o.lasting;
 		id.incarnation = h->incarnation;
 		(void) store_identity_write(vfs, h->dir, &id);
 	}
