@@ -16,6 +16,7 @@
  * 5. No voter that is whole leaves a data group before half of those that stay are (donors.c): they could be lacking different things, and nobody could be copied.
  *    One that is out of reach cannot be copied either: it goes when one that stays can.
  * 6. An id leaves group 0 only after the meta record says that it was used (join.c): ids are never given twice.
+ * 7. A member that is the only path between two others is not marked as leaving. If the link breaks later, it stays in group 0, and so continues to forward.
  */
 #include <stdio.h>
 #include <string.h>
@@ -251,6 +252,8 @@ NdStatus node_remove_member(Node *n, NdNodeId node)
 		return ND_OK;
 	if (node__other_data_voters(next, node) == 0)
 		return ND_INVALID;
+	if (node_is_only_path(n, node, NULL))
+		return ND_BUSY;
 	w.leaving = true;
 	status = wire_member_to_raft(&w, m);
 	return status == ND_OK ? propose(n->groups[0], next) : status;
@@ -498,7 +501,8 @@ static bool take_steps(const NodeGroup *g, const RaftStatus *s, RaftConfiguratio
 			n_voters--;
 			changed = true;
 		}
-		if (must_go(g, m) && (m->role != RAFT_VOTER || (n_voters > 1 && may_go && (is_spare(g, m->node) || MUTANT(NODE_REMOVE_WHOLE)))))
+		if (must_go(g, m) && !(g->id == ND_GROUP_META && node_is_only_path(g->node, m->node, NULL)) &&
+			(m->role != RAFT_VOTER || (n_voters > 1 && may_go && (is_spare(g, m->node) || MUTANT(NODE_REMOVE_WHOLE)))))
 		{
 			n_voters -= m->role == RAFT_VOTER;
 			changed = true;

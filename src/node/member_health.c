@@ -7,7 +7,7 @@
  *
  * Invariants:
  * 1. Health reports never decide an outcome or an election. A wrong or late report only makes a
- *    view wrong, delays commits, or makes clients or groups prefer another node.
+ *    view wrong, delays commits or a removal, or makes clients or groups prefer another node.
  * 2. A member that has sent no report is judged by its connection alone, because older versions
  *    send none.
  */
@@ -16,6 +16,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "link_map.h"
 #include "node_internal.h"
 #include "node/placement/replicas_internal.h"
 #include "progress.h"
@@ -93,6 +94,7 @@ void node_repeat_health(Node *n, const WireHealth *own)
 		return;
 	h.reached = node_stored_position(n);
 	h.leads = node_leads(n);
+	link_map_report(n, &h);
 	flawed_count = rate_links(n, now_ms);
 	for (uint32_t i = 0; i < n->n_peers; i++)
 	{
@@ -259,11 +261,62 @@ static const char *unavailable_reason(const Node *n, const RaftMember *m)
 	return NULL;
 }
 
-/*
- * Check one group in which the member votes. `troubles` has unavailable_reason() for each member of
- * group 0.
- */
-static bool keeps_quorum_without(const NodeGroup *g, NdNodeId member, const char *const *troubles,
+/* The cluster without one member. Both parts go by position in group 0's configuration. */
+typedef struct Remainder
+{
+	const char *troubles[RAFT_MEMBERS_MAX]; /* unavailable_reason() */
+	LinkMap paths;
+	NdNodeId separated[2]; /* two members whose only path leads through that member; or 0 */
+} Remainder;
+
+static void describe_remainder(const Node *n, NdNodeId member, Remainder *rest)
+{
+	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
+	MemberSet gone = 0;
+	MemberSet staying = 0;
+	MemberSet available = 0;
+	LinkMap before;
+
+	for (uint32_t i = 0; i < members->n; i++)
+	{
+		const RaftMember *m = &members->members[i];
+		WireMember w;
+
+		rest->troubles[i] = unavailable_reason(n, m);
+		if (m->node != n->config.self && !node__connected(n, m->node))
+			continue;
+		if (m->node == member)
+			gone = member_set_of(i);
+		else if (wire_member_from_raft(m, &w) == ND_OK && !w.leaving)
+			staying |= member_set_of(i);
+		if (rest->troubles[i] == NULL)
+			available |= member_set_of(i);
+	}
+	link_map_build(&before, n, members, available | gone);
+	link_map_build(&rest->paths, n, members, available & ~gone);
+	rest->separated[0] = rest->separated[1] = 0;
+	for (uint32_t i = 0; i < members->n && rest->separated[0] == 0; i++)
+	{
+		MemberSet lost = before.reaches[i] & ~rest->paths.reaches[i] & staying;
+
+		if (lost == 0 || !(staying & member_set_of(i)))
+			continue;
+		rest->separated[0] = members->members[i].node;
+		rest->separated[1] = members->members[member_set_first(lost)].node;
+	}
+}
+
+bool node_is_only_path(const Node *n, NdNodeId member, NdNodeId ends[2])
+{
+	Remainder rest;
+
+	describe_remainder(n, member, &rest);
+	if (ends != NULL)
+		memcpy(ends, rest.separated, sizeof(rest.separated));
+	return rest.separated[0] != 0;
+}
+
+static bool keeps_quorum_without(const NodeGroup *g, NdNodeId member, const Remainder *rest,
 								 char *why)
 {
 	const RaftConfiguration *members = raft_configuration(g->node->groups[0]->raft);
@@ -272,12 +325,14 @@ static bool keeps_quorum_without(const NodeGroup *g, NdNodeId member, const char
 	char where[32] = "";
 	const char *trouble = NULL;
 	NdNodeId who = 0;
-	uint32_t stay = 0;
+	MemberSet fit = 0;
+	MemberSet connected;
+	uint32_t stay;
 
 	for (uint32_t i = 0; i < voters; i++)
 	{
 		const RaftMember *m = raft_configuration_find(members, ids[i]);
-		const char *unfitness = m != NULL ? troubles[m - members->members] : "is leaving";
+		const char *unfitness = m != NULL ? rest->troubles[m - members->members] : "is leaving";
 
 		if (ids[i] == member)
 			continue;
@@ -286,12 +341,20 @@ static bool keeps_quorum_without(const NodeGroup *g, NdNodeId member, const char
 		if (unfitness == NULL && node__placement(g) != NULL &&
 			!(node__fresh_report(g, ids[i]) & REPORT_CAUGHT_UP))
 			unfitness = "has not caught up";
-		stay += unfitness == NULL;
-		if (unfitness != NULL)
+		if (unfitness == NULL)
+			fit |= member_set_of((uint32_t) (m - members->members));
+		else
 		{
 			trouble = unfitness;
 			who = ids[i];
 		}
+	}
+	connected = link_map_connected_subset(&rest->paths, fit);
+	stay = member_set_count(connected);
+	if (connected != fit)
+	{
+		trouble = "has a broken link and would be cut off";
+		who = members->members[member_set_first(fit & ~connected)].node;
 	}
 	if (node__placement(g) != NULL)
 		snprintf(where, sizeof(where), " of group %u", g->id);
@@ -340,11 +403,14 @@ static bool is_group_voter(const NodeGroup *g, NdNodeId member)
 bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
-	const char *troubles[RAFT_MEMBERS_MAX];
+	Remainder rest;
 	bool votes = false;
 
-	for (uint32_t i = 0; i < members->n; i++)
-		troubles[i] = unavailable_reason(n, &members->members[i]);
+	describe_remainder(n, member, &rest);
+	/* Groups in which the member does not vote may need it as a path. */
+	for (uint32_t i = 0; i < n->n_groups && rest.separated[0] != 0; i++)
+		if (!keeps_quorum_without(n->groups[i], member, &rest, why))
+			return false;
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		const RaftConfiguration *c = node__known_configuration(n->groups[i]);
@@ -364,10 +430,10 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 		if (!is_group_voter(n->groups[i], member))
 			continue;
 		votes = true;
-		if (!keeps_quorum_without(n->groups[i], member, troubles, why))
+		if (!keeps_quorum_without(n->groups[i], member, &rest, why))
 			return false;
 	}
-	if (is_last_data_node(members, member, troubles))
+	if (is_last_data_node(members, member, rest.troubles))
 	{
 		snprintf(why, NODE_WHY_BYTES, "no other node could serve clients");
 		return false;

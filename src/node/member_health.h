@@ -65,6 +65,11 @@ bool node_is_behind(const Node *n);
  */
 #define NODE_WHY_BYTES 160
 bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES]);
+/*
+ * Would two members lose their connection without this one, because their own link is broken? If
+ * so, `ends` gets their IDs, unless it is NULL.
+ */
+bool node_is_only_path(const Node *n, NdNodeId member, NdNodeId ends[2]);
 
 /* ---- internal to the driver ---- */
 

@@ -5,7 +5,7 @@ All nodes stay ready, and transactions over several groups and their locks keep 
 """
 import contextlib
 
-from harness import equal, fixture, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
 from cluster import run
 
 UNUSED_MAC = "02:00:00:00:00:01"
@@ -80,6 +80,18 @@ def a_silent_link_fails_no_transaction(c):
 @long_test
 def a_one_way_link_fails_no_transaction(c):
     survives(c, (3, 1))
+
+
+@long_test
+def the_only_path_may_neither_stop_nor_be_removed(c):
+    def answers():
+        return {c.value(i, "SELECT may_stop FROM nodedb.may_stop(2)") for i in c}
+    await_links(c)
+    with dropped(c, (3, 1)):
+        poll("all nodes know that node 2 is needed", lambda: answers() == {"f"})
+        fails("55000", c.execute, 1, "SELECT nodedb.remove_node(2)")
+        equal(answers(), {"f"})
+    poll("node 2 may stop again", lambda: answers() == {"t"})
 
 
 @long_test

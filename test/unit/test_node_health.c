@@ -126,6 +126,95 @@ static void test_may_stop_follows_the_reasons(void **state)
 	kit_free(k);
 }
 
+/* ---- broken links ---- */
+
+static Kit *detoured_kit;
+static NdNodeId vias[KIT_NODES + 1][KIT_NODES + 1]; /* by sender and receiver */
+
+static NdNodeId reported_via(Transport *t, NdNodeId peer)
+{
+	NdNodeId id = 1;
+
+	while (detoured_kit->nodes[id].transport != t)
+		id++;
+	return vias[id][peer];
+}
+
+/* All frames arrive, but the transports claim the detours in `vias`. */
+static Kit *start_detoured_cluster(uint32_t n_nodes)
+{
+	static TransportOps ops;
+	Kit *k = detoured_kit = start_cluster(n_nodes, SERVING_READY + 1);
+
+	memset(vias, 0, sizeof(vias));
+	ops = *k->nodes[1].transport->ops;
+	ops.via = reported_via;
+	for (NdNodeId id = 1; id <= n_nodes; id++)
+		k->nodes[id].transport->ops = &ops;
+	return k;
+}
+
+static void assert_may_stop(Kit *k, NdNodeId member, bool may)
+{
+	char why[NODE_WHY_BYTES];
+
+	run(k, REPORT_TICKS);
+	for (NdNodeId at = 1; at <= KIT_NODES && k->nodes[at].node != NULL; at++)
+	{
+		assert_int_equal(node_may_stop(k->nodes[at].node, member, why), may);
+		assert_true(may || strstr(why, "broken link") != NULL);
+	}
+}
+
+static void test_only_path_may_not_stop(void **state)
+{
+	Kit *k = start_detoured_cluster(3);
+
+	(void) state;
+	vias[1][2] = 3; /* one direction is enough */
+	assert_may_stop(k, 3, false);
+	assert_may_stop(k, 1, true);
+	assert_may_stop(k, 2, true);
+	vias[1][2] = 0;
+	assert_may_stop(k, 3, true);
+	kit_free(k);
+}
+
+static void test_another_path_lets_a_member_stop(void **state)
+{
+	Kit *k = start_detoured_cluster(4);
+
+	(void) state;
+	vias[1][2] = 3;
+	assert_may_stop(k, 3, true);
+	vias[4][2] = 3;
+	assert_may_stop(k, 3, false);
+	kit_free(k);
+}
+
+static void test_only_path_is_not_removed(void **state)
+{
+	Kit *k = start_detoured_cluster(3);
+	Node *leader = k->nodes[kit_leader(k, 0)].node;
+
+	(void) state;
+	vias[1][2] = 3;
+	run(k, REPORT_TICKS);
+	assert_int_equal(node_remove_member(leader, 3), ND_BUSY);
+	vias[1][2] = 0;
+	run(k, REPORT_TICKS);
+	assert_int_equal(node_remove_member(leader, 3), ND_OK);
+	vias[1][2] = 3;
+	run(k, 2 * SILENCE_TICKS);
+	assert_int_equal(kit_role(k, 1, 0, 3), RAFT_VOTER);
+	vias[1][2] = 0;
+	run(k, 2 * SILENCE_TICKS);
+	assert_int_equal(kit_role(k, 1, 0, 3), (RaftRole) -1);
+	kit_free(k);
+}
+
+/* ---- elections ---- */
+
 static void test_smallest_backlog_campaigns_first(void **state)
 {
 	(void) state;
@@ -165,6 +254,9 @@ int main(void)
 		cmocka_unit_test(test_election_cuts_off_no_node),
 		cmocka_unit_test(test_older_members_count_while_connected),
 		cmocka_unit_test(test_may_stop_follows_the_reasons),
+		cmocka_unit_test(test_only_path_may_not_stop),
+		cmocka_unit_test(test_another_path_lets_a_member_stop),
+		cmocka_unit_test(test_only_path_is_not_removed),
 		cmocka_unit_test(test_smallest_backlog_campaigns_first),
 		cmocka_unit_test(test_leader_that_is_far_behind_hands_over),
 	};

@@ -250,6 +250,8 @@ typedef struct WireHealth
 	bool		connections_full;	/* it has no free connection slots for ordinary roles */
 	bool		link_is_poor;	/* its link to the receiver (node/link_quality.h) */
 	uint32_t	flawed_links;	/* its links to the other members that are not flawless */
+	uint32_t	unlinked_count;
+	NdNodeId	unlinked[RAFT_MEMBERS_MAX];	/* members that it reaches only through a third one, or not at all */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -287,6 +287,8 @@ void wire_put_health(NdBuf *buf, const WireHealth *h)
 	msg.connections_full = h->connections_full;
 	msg.link_is_poor = h->link_is_poor;
 	msg.flawed_links = h->flawed_links;
+	msg.n_unlinked = h->unlinked_count;
+	msg.unlinked = (uint32_t *) h->unlinked;
 	frame.n_health = 1;
 	frame.health = &msgs;
 	wire__pack(buf, &frame.base);
@@ -447,10 +449,13 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 	for (size_t i = 0; i < f->n_health && sink->health != NULL; i++)
 	{
 		const Nodedb__Health *h = f->health[i];
-
-		sink->health(sink->ctx, &(WireHealth) {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
+		WireHealth	health = {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
 			h->applied, h->catch_up_ms, h->unreached_groups, h->disk_full != 0, h->frees_space != 0, h->connections_full != 0,
-			h->link_is_poor != 0, h->flawed_links});
+			h->link_is_poor != 0, h->flawed_links, 0, {0}};
+
+		for (size_t k = 0; k < h->n_unlinked && k < RAFT_MEMBERS_MAX; k++)
+			health.unlinked[health.unlinked_count++] = h->unlinked[k];
+		sink->health(sink->ctx, &health);
 	}
 }
 

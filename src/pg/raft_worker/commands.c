@@ -19,6 +19,7 @@
 #include "node/address.h"
 #include "node/adopt.h"
 #include "node/keys.h"
+#include "node/member_health.h"
 #include "node/operate.h"
 #include "node/copy_checkpoint.h"
 #include "node/recovery/recovery.h"
@@ -536,6 +537,7 @@ static bool begin_member_command(int timeout_ms)
 static void run_remove(NodedbCommand *c)
 {
 	NdStatus status;
+	NdNodeId ends[2];
 
 	if (!cmd.active && !begin_member_command(REMOVE_TRIES_MS))
 		return;
@@ -551,6 +553,12 @@ static void run_remove(NodedbCommand *c)
 					   witness_host_cluster_has_one() ? "data node" : "voter");
 	else if (status != ND_BUSY)
 		finish(status, "the request was refused: %s", nd_status_text(status));
+	else if (cmd.ticks_left <= 0 && node_is_only_path(rw.node, c->node, ends))
+		command_finish(
+			ND_INVALID, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+			"Repair the link between those nodes first. See nodedb.status().",
+			"could not remove node %u because it is the only path between nodes %u and %u", c->node,
+			ends[0], ends[1]);
 	else if (cmd.ticks_left <= 0)
 		command_finish(
 			ND_NOLEADER, 0,
