@@ -29,6 +29,7 @@ typedef enum CallCommand
 	CALL_DATABASE_BUILDER = 3,
 	CALL_SIZE_NOTES = 4,
 	CALL_SETTINGS = 5,
+	CALL_COPY_SIZE = 6,
 	CALL_COMMANDS
 } CallCommand;
 

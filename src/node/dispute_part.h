@@ -33,4 +33,7 @@ typedef enum NodeDiscard
 NodeDiscard node_discard(Node *n, TxnId txn, bool alone, const DisputePart *parts, uint32_t n_parts,
 						 bool propose);
 
+/* The host has destroyed its tables. Until it restarts with a copy, no replica here counts as ready. */
+void node_set_discarded(Node *n);
+
 #endif

@@ -54,7 +54,8 @@
  *             move-loaded        ... all of them are, and the changes since are not replayed
  *             move-hand-over     ... the table is complete and marked, which is not committed
  *   branch    move-source        about to send a batch of a table's rows
- *   receiver  copy-files         a copy of another server comes in: a message of it is written
+ *   receiver  copy-discard       the tables are marked as discarded, and none is truncated yet
+ *             copy-files         a copy of another server comes in: a message of it is written
  *             copy-all           every file is here
  *             copy-ready         it is this server's and durable, but does not count yet
  *             copy-sealed        from now on every start takes it over

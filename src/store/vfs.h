@@ -67,6 +67,8 @@ uint64_t	vfs_posix_slow_job_us(Vfs *v);
 /* The space that allocate() leaves free on a disk of this size. While the reserve is open, it leaves only a quarter of that. */
 uint64_t	vfs_posix_reserve_bytes(uint64_t disk_bytes);
 void		vfs_posix_open_reserve(Vfs *v, bool is_open);
+/* While growth is forbidden, allocate() treats the disk as full. */
+void		vfs_posix_forbid_growth(Vfs *v, bool is_forbidden);
 void		vfs_posix_destroy(Vfs *v);	/* waits for a running job */
 
 #endif

@@ -73,6 +73,7 @@ typedef struct PosixVfs
 	uint32_t	slow_count;		/* consecutive slow jobs, up to SLOW_JOBS */
 	uint64_t	slow_us;
 	bool		reserve_is_open;
+	bool		growth_is_forbidden;
 } PosixVfs;
 
 static NdStatus status_of(int error)
@@ -394,6 +395,8 @@ static NdStatus posix_allocate(Vfs *v, VfsFile *f, uint64_t bytes)
 		return ND_IO;
 	if (at >= bytes)
 		return ND_OK;
+	if (((PosixVfs *) v)->growth_is_forbidden)
+		return ND_FULL;
 	if (fstatvfs(f->fd, &disk) == 0 && bytes - at > free_beyond_reserve(&disk, ((PosixVfs *) v)->reserve_is_open))
 		return ND_FULL;
 	do
@@ -589,6 +592,11 @@ uint64_t vfs_posix_reserve_bytes(uint64_t disk_bytes)
 void vfs_posix_open_reserve(Vfs *v, bool is_open)
 {
 	((PosixVfs *) v)->reserve_is_open = is_open;
+}
+
+void vfs_posix_forbid_growth(Vfs *v, bool is_forbidden)
+{
+	((PosixVfs *) v)->growth_is_forbidden = is_forbidden;
 }
 
 void vfs_posix_destroy(Vfs *v)

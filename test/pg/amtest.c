@@ -563,6 +563,10 @@ void disk_space_check_write(Relation rel)
 {
 }
 
+void disk_space_check_replay(Relation rel)
+{
+}
+
 void index_unshared_note_build(Relation index)
 {
 }

@@ -252,6 +252,7 @@ typedef struct WireHealth
 	uint32_t	flawed_links;	/* its links to the other members that are not flawless */
 	uint32_t	unlinked_count;
 	NdNodeId	unlinked[RAFT_MEMBERS_MAX];	/* members that it reaches only through a third one, or not at all */
+	bool		tablespace_full;	/* like `disk_full`, for the disk of any tablespace */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -18,6 +18,7 @@
  */
 #include <string.h>
 
+#include "node/dispute_part.h"
 #include "node/recovery/recovery_internal.h"
 #include "split_internal.h"
 #include "node/routes_internal.h"
@@ -275,6 +276,12 @@ void node__reports_peer_changed(Node *n, NdNodeId peer)
 
 /* ---- sending ---- */
 
+void node_set_discarded(Node *n)
+{
+	n->replicas->review_due |= !n->replicas->tables_are_discarded;
+	n->replicas->tables_are_discarded = true;
+}
+
 static uint8_t describe_group(const NodeGroup *g)
 {
 	const Node *n = g->node;
@@ -285,7 +292,7 @@ static uint8_t describe_group(const NodeGroup *g)
 
 	if (node__is_remote(g) || g->stopped != NULL)
 		return byte;
-	if (!local->dropping && !node__rows_are_behind(g))
+	if (!local->dropping && !node__rows_are_behind(g) && !n->replicas->tables_are_discarded)
 		byte |= REPORT_HAS_LOG;
 	/* The configuration that follows the newest record proves that the log was complete then. */
 	if (local->caught_up && !node__awaits_split(g) &&

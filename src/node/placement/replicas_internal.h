@@ -104,6 +104,7 @@ typedef struct NodeReplicas
 	bool partial;				/* node_is_partial() */
 	bool review_due;			/* something has changed that replicas.c must look at */
 	bool plan_due;				/* ... that the leader of group 0 must look at */
+	bool tables_are_discarded;	/* node_set_discarded() */
 	NdGroupId loading;			/* the group whose turn it is to be loaded here; 0: none */
 	struct NodeRecoveries *recoveries; /* recovery_internal.h; NULL until it is needed */
 	struct GroupSplit *splits;		   /* split.c; NULL until a group is split */

@@ -70,7 +70,7 @@ static bool has_usable_rows(const NodeGroup *g)
 	bool is_complete = r->recoveries != NULL && r->recoveries->groups[g->id].rows_complete;
 
 	return r->current && g->stopped == NULL && !local->dropping && !local->behind_checkpoint &&
-		   raft_configuration(g->raft)->n > 0 &&
+		   !r->tables_are_discarded && raft_configuration(g->raft)->n > 0 &&
 		   (local->state == REPLICA_READY || (local->state == REPLICA_COPYING && is_complete));
 }
 

@@ -10,6 +10,7 @@
 #include "state/member/listen_address.h"
 #include "state/member/witness.h"
 
+#include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "internal.h"
 #include "state/member/membership.h"
@@ -128,6 +129,7 @@ static void examine_backup(Applied *applied)
 								"pg_wal_replay_resume() to finish it.")));
 	witness_refuse();
 	refuse_member();
+	damage_refuse_if_discarded();
 	read_ledgers(applied);
 	if (applied->data_groups == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

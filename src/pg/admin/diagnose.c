@@ -8,6 +8,7 @@
 
 #include "placement.h"
 #include "state/replica/replica_status.h"
+#include "state/member/damage.h"
 #include "state/member/health.h"
 #include "state/applier/applier_blocker.h"
 #include "state/commit/voided.h"
@@ -29,6 +30,22 @@ static void advise_survivor(Diagnosis *t)
 			t->remedy = "This node has the only rows of a recovered data group. If the schema "
 						"change fails because commits were lost, remove the offending rows with "
 						"nodedb.discard_row() (docs/recovery.md, \"Recover a lost data group\").";
+}
+
+static bool diagnose_discarded(Diagnosis *t)
+{
+	Diagnosis copy;
+
+	if (!damage_tables_are_discarded())
+		return false;
+	t->state = "HAS DISCARDED ITS TABLES to make room on its disk for a copy of another node";
+	t->clients = "Replicated tables cannot be used on this server. The other nodes continue.";
+	t->remedy =
+		diagnose_copy_stopped(&copy)
+			? copy.remedy
+			: diagnose_add_room_obstacle("The node returns by itself. See nodedb.copies for "
+										 "the progress.");
+	return true;
 }
 
 static bool diagnose_quarantined(Diagnosis *t)
@@ -57,7 +74,9 @@ static bool diagnose_cannot_apply(Diagnosis *t)
 				 "The node still votes, so the nodes that have applied the entry continue. No "
 				 "commit is lost.";
 	t->remedy = may_see_reasons() ? voided_shared->remedy : "Ask an administrator.";
-	if (stuck_needs_copy() && may_see_reasons())
+	if (stuck_now() && voided_shared->stuck.entry.lacks_space && may_see_reasons())
+		t->remedy = diagnose_add_room_obstacle(t->remedy);
+	else if (stuck_needs_copy() && may_see_reasons())
 		t->remedy = psprintf(
 			"The schema change runs code that fails on this node, so the node needs a copy of "
 			"another node. %s",
@@ -135,9 +154,9 @@ static bool diagnose_failed(Diagnosis *t)
 }
 
 /* The most serious problem comes first. */
-static const DiagnosisCheck checks[] = {diagnose_quarantined, diagnose_failed,
-										diagnose_cannot_apply, diagnose_blocked_applier,
-										diagnose_stalled_process};
+static const DiagnosisCheck checks[] = {diagnose_discarded,		  diagnose_quarantined,
+										diagnose_failed,		  diagnose_cannot_apply,
+										diagnose_blocked_applier, diagnose_stalled_process};
 
 int diagnose_stopped(Diagnosis *out)
 {

@@ -40,6 +40,8 @@ extern bool diagnose_certificate_expiring(Diagnosis *t);
 extern bool diagnose_address(Diagnosis *t);
 extern bool diagnose_no_majority(Diagnosis *t);
 extern bool diagnose_disk_full(Diagnosis *t);
+/* Append to a remedy why this node does not free its full disk by a rebuild, if that is known. */
+extern char *diagnose_add_room_obstacle(char *remedy);
 extern bool diagnose_no_worker(Diagnosis *t);
 extern bool diagnose_connections_full(Diagnosis *t);
 extern bool diagnose_drained(Diagnosis *t);

@@ -17,7 +17,10 @@
 #include <time.h>
 
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 
@@ -66,12 +69,34 @@ static bool diagnose_refused_writes(Diagnosis *t)
 	return true;
 }
 
+char *diagnose_add_room_obstacle(char *remedy)
+{
+	CopyRoom room = copy_room_get();
+
+	/* The obstacle may name objects. */
+	if (room.obstacle[0] == '\0' || !has_privs_of_role(GetUserId(), ROLE_PG_MONITOR))
+		return remedy;
+	return psprintf("%s The node cannot rebuild itself yet, because %s", remedy, room.obstacle);
+}
+
+static bool diagnose_exhausted_disk(Diagnosis *t)
+{
+	const char *disk = disk_space_exhausted();
+
+	if (!is_running() || disk == NULL)
+		return false;
+	t->state = psprintf("OUT OF SPACE (the disk of %s is full)", disk);
+	t->clients = "Writes fail on this node with SQLSTATE 53100. The other nodes continue.";
+	t->remedy = DISK_SPACE_REMEDY;
+	return true;
+}
+
 bool diagnose_disk_full(Diagnosis *t)
 {
 	NdNodeId holder = read_u32(&nodedb_health->log_held_by);
 
 	if (!is_running() || !read_u32(&nodedb_health->log_full))
-		return diagnose_refused_writes(t);
+		return diagnose_refused_writes(t) || diagnose_exhausted_disk(t);
 	t->state = psprintf(
 		"THE DISK OF THE LOG IS FULL (" UINT64_FORMAT " MB free, the log has " UINT64_FORMAT " MB)",
 		read_u64(&nodedb_health->disk_free) >> 20, read_u64(&nodedb_health->log_bytes) >> 20);
@@ -85,6 +110,7 @@ bool diagnose_disk_full(Diagnosis *t)
 					: psprintf(" The log is retained for node %u, which is lagging. Start that "
 							   "node, or run SELECT nodedb.remove_node(%u).",
 							   holder, holder));
+	t->remedy = diagnose_add_room_obstacle(t->remedy);
 	return true;
 }
 

@@ -397,6 +397,41 @@ static bool has_last_replica(NdNodeId node, NdGroupId group)
 	return has_one;
 }
 
+/* A node that does not apply may have discarded its tables, and then depends on the others. */
+static void refuse_removal_of_last_tables(NdNodeId node)
+{
+	const NodedbShared *s = nodedb_shared;
+	uint32 own_reason = serving_check().reason;
+	bool is_healthy = false;
+	uint32 others = 0;
+	uint32 stopped = 0;
+
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		const NodeMember *member = &s->members[i];
+		uint32 reason =
+			member->node == s->self ? own_reason : member_health_reason(&s->member_health[i].seen);
+
+		if (member->witness || member->leaving)
+			continue;
+		if (member->node == node)
+			is_healthy = replica_status_is_connected(node) && serving_reason_is_healthy(reason);
+		else
+		{
+			others++;
+			stopped += reason == SERVING_NOT_APPLYING;
+		}
+	}
+	LWLockRelease(s->status_lock);
+	if (is_healthy && others > 0 && stopped == others)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot remove node %u because no other node has current tables", node),
+				 errdetail("The other data nodes are not applying commits."),
+				 errhint("Repair one of them first. See nodedb.status() on those nodes.")));
+}
+
 void replica_moves_check_removal(NdNodeId node)
 {
 	const NodeMember *member;
@@ -404,7 +439,10 @@ void replica_moves_check_removal(NdNodeId node)
 	bool is_data_node;
 	DataNodes nodes;
 
-	if (nodedb_shared == NULL || !replicas_are_partial())
+	if (nodedb_shared == NULL)
+		return;
+	refuse_removal_of_last_tables(node);
+	if (!replicas_are_partial())
 		return;
 	PreventInTransactionBlock(true, "removing a node");
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);

@@ -30,6 +30,7 @@
 #include "apply_repair.h"
 #include "bulk.h"
 #include "state/worker/database_workers.h"
+#include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
 #include "lock_space.h"
@@ -74,8 +75,9 @@
 #define BATCH_MS 100 /* a slow batch ends early, because others see progress only at its commit */
 #define UNREACHABLE_MS 2000
 #define LASTING_TRIES 5
-#define LASTING_MS 5000		/* until an error that usually passes by itself is published */
-#define COPY_AFTER_MS 10000 /* the later attempts of ddl/folding.c must come first */
+#define LASTING_MS 5000		 /* until an error that usually passes by itself is published */
+#define LASTING_FULL_MS 1000 /* until a full disk is; the nodes' reports must arrive first */
+#define COPY_AFTER_MS 10000	 /* the later attempts of ddl/folding.c must come first */
 #define LOG_EVERY_TRIES 60
 
 /* The batch that the current local transaction carries; 0 tickets = none. */
@@ -479,7 +481,8 @@ static void forget_failures(void)
 
 static bool is_lasting(const ErrorData *edata, Failure failure)
 {
-	bool is_old = TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), LASTING_MS);
+	int lasting_ms = edata->sqlerrcode == ERRCODE_DISK_FULL ? LASTING_FULL_MS : LASTING_MS;
+	bool is_old = TimestampDifferenceExceeds(retry.since, GetCurrentTimestamp(), lasting_ms);
 
 	/* One attempt can take hours, but a second deadlock or cancellation still means nothing. */
 	if (failure == FAILURE_PASSES &&
@@ -497,6 +500,7 @@ static void publish_failure(uint64 ticket, const ErrorData *edata, Failure failu
 	/* The attempt that knew of the others' success has had its chance to repair the table. */
 	entry.has_diverged = failure == FAILURE_UNCLEAR && apply_entry_stands;
 	entry.code_has_failed = ddl_code_has_failed;
+	entry.lacks_space = edata->sqlerrcode == ERRCODE_DISK_FULL;
 	entry.needs_copy = entry.has_diverged && ddl_code_has_failed && retry.tries > LASTING_TRIES &&
 					   stuck_for(COPY_AFTER_MS);
 	snprintf(entry.reason, sizeof(entry.reason), "%s (SQLSTATE %s)", edata->message,
@@ -701,7 +705,8 @@ static uint32 claim_batch(uint64 *first)
 		retry.single || stuck_now() || !logical_batch_is_allowed() ? 1 : nodedb_apply_batch;
 	uint32 n;
 
-	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED ||
+		damage_tables_are_discarded())
 		return 0;
 	if (my_database == DATABASE_ID_HOME && nodedb_shared->several_databases)
 		adopt_orphaned_ticket();

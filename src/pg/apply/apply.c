@@ -14,6 +14,7 @@
 #include "visits.h"
 #include "capture/parts.h"
 #include "capture/writeset.h"
+#include "state/member/disk_space.h"
 #include "state/replica/held_rows.h"
 #include "shmem.h"
 #include "util/planted_bugs.h"
@@ -469,6 +470,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 		table = read_table(a, &r, op != 'L');
 		if (table == NULL || table->skipped)
 			return;
+		disk_space_check_replay(table->rel);
 	}
 	switch (op)
 	{

@@ -47,8 +47,8 @@ const char *remedy_for_error(const ErrorData *error)
 	{
 		case ERRCODE_DISK_FULL:
 			return "Free space on this node's disk, or enlarge the disk. A DROP or TRUNCATE on "
-				   "another node frees space here only after this node has applied all earlier "
-				   "commits, and a rebuild needs room for a second copy of the data.";
+				   "another node helps too, because this node rebuilds itself once the remaining "
+				   "data fits on its disks.";
 		case ERRCODE_CONFIGURATION_LIMIT_EXCEEDED:
 			return "Raise the limit that the error names on this node, for example with ALTER "
 				   "SYSTEM SET temp_file_limit = -1, and run SELECT pg_reload_conf().";

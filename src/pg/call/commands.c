@@ -6,6 +6,7 @@
 #include "activity/local.h"
 #include "operate/settings/settings.h"
 #include "state/commit/sequence_holder.h"
+#include "state/member/copy_size.h"
 #include "state/replica/analyze_requests.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/database_builders.h"
@@ -17,4 +18,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_DATABASE_BUILDER] = {SERVED_BY_RAFT_WORKER, database_builders_serve},
 	[CALL_SIZE_NOTES] = {SERVED_BY_RAFT_WORKER, size_notes_serve},
 	[CALL_SETTINGS] = {SERVED_BY_WORKER, settings_serve},
+	[CALL_COPY_SIZE] = {SERVED_BY_WORKER, copy_size_serve},
 };

@@ -31,6 +31,7 @@
 #include "postmaster/postmaster.h"
 #include "storage/proc.h"
 #include "state/applier/stuck.h"
+#include "state/member/damage.h"
 #include "state/member/node_keys.h"
 #include "state/worker/workers.h"
 #include "utils/backend_status.h"
@@ -71,6 +72,7 @@ static bool leftovers_checked = false;
 static bool resumed = false;
 static bool has_stopped = false; /* retries stopped after the last attempt */
 static bool continuing = false;	 /* requests refer to a copy in progress, not a new one */
+static bool is_for_room = false; /* the copy is wanted only because this node lacks disk space */
 /* For each data group: the first entry that its leader could not send, or 0. */
 static uint64 missing_index[ENTRY_GROUPS_MAX + 1];
 
@@ -190,6 +192,7 @@ static void end_attempt(CopyFailure failure, const char *why)
 		(void) node_hold(rw.node, NULL, 0);
 	n_seeds = 0;
 	phase = CHOOSING;
+	copy_shared->discards_tables = false;
 	copy_keep_memory(false);
 	has_stopped = copy_failure_count(failure, why);
 	if (has_stopped)
@@ -272,6 +275,9 @@ static void begin_attempt(NdNodeId from, CopyStep step)
 {
 	last_asked = from;
 	copy_shared->failure = COPY_FAILURE_NONE;
+	/* A crash may have interrupted the discarding. */
+	copy_shared->discards_tables =
+		damage_tables_are_discarded() || (copy_queue_is_mine() && copy_room_may_discard());
 	copy_begin(&copy_shared->in, from, step);
 	pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_BEGUN);
 	copy_keep_memory(true);
@@ -673,6 +679,54 @@ static void rebuild_if_diverged(void)
 				  errhint("See nodedb.copies for the progress.")));
 }
 
+/* An attempt that waits for space keeps its size, even if tables have been dropped since. */
+static bool new_attempt_would_fit(void)
+{
+	CopyRoom room;
+
+	if (phase != RECEIVING || !copy_shared->waits_for_room)
+		return false;
+	room = copy_room_get();
+	return copy_room_may_discard() ||
+		   (room.fit == COPY_FIT_BESIDE && room.copy_bytes < copy_shared->in.total / 10 * 9);
+}
+
+/* See copies_room.c. */
+static void rebuild_if_starved(void)
+{
+	const NodeMember *donor = choose_donor(false);
+	CopyFailure stopped;
+
+	copy_room_turn(donor != NULL ? donor->node : 0);
+	if (new_attempt_would_fit())
+	{
+		pause_ms = PAUSE_MIN_MS;
+		fail_attempt("the copy of node %u did not fit on the disk", last_asked);
+	}
+	if (phase != CHOOSING)
+		return;
+	if (damage_tables_are_discarded())
+	{
+		copy_shared->keeps_objects = false; /* the copy lacks at least what was dropped */
+		stopped = copy_stopped(NULL, NULL);
+		if (stopped == COPY_FAILURE_NONE || stopped == COPY_FAILURE_REFUSED)
+			pg_atomic_write_u32(&copy_shared->wanted, 1);
+	}
+	else if (copy_room_may_discard())
+	{
+		if (copy_is_wanted())
+			return;
+		is_for_room = true;
+		copy_request(false, false);
+	}
+	else if (is_for_room)
+	{
+		is_for_room = false;
+		if (!copy_shared->log_needs_copy && copy_shared->caller_pid == 0)
+			pg_atomic_write_u32(&copy_shared->wanted, 0);
+	}
+}
+
 /* Deal with the files of a copy from before the last restart. */
 static void check_leftovers(void)
 {
@@ -738,6 +792,7 @@ void copy_in_turn(void)
 	check_leftovers();
 	stop_waiting_if_caught_up();
 	rebuild_if_diverged();
+	rebuild_if_starved();
 	if (!pg_atomic_read_u32(&copy_shared->wanted))
 		return;
 	switch (phase)

@@ -46,6 +46,11 @@ static const char *frozen_group_reason(void)
 	return why;
 }
 
+bool copy_out_is_sending(void)
+{
+	return worker_is_running(&sender);
+}
+
 void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 {
 	const WireMember *to = find_member(m->node);
@@ -62,7 +67,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 			 !pg_atomic_read_u32(&nodedb_shared->caught_up) || stuck_now() ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
-	else if (damage_table_count() > 0)
+	else if (damage_table_count() > 0 || damage_tables_are_discarded())
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
 	else if (worker_is_running(&sender))
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it is sending a copy to another node");

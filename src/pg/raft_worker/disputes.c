@@ -1,7 +1,7 @@
 /*
  * disputes.c: connects a stuck applier (stuck.h) and an administrator's call to discard its entry
  * with the node driver (node/dispute.c). It also quarantines this node if its tables contain a
- * voided entry.
+ * voided entry, or have been discarded (../state/member/damage.h).
  *
  * Invariant: this node reports that it cannot apply an entry only once all members run release 0.7,
  * because such a report could help to void the entry before that.
@@ -11,6 +11,7 @@
 #include "state/member/cluster_version.h"
 #include "node/dispute_part.h"
 #include "node/placement/replicas.h"
+#include "state/member/damage.h"
 #include "state/member/serving.h"
 #include "state/commit/voided.h"
 
@@ -118,10 +119,22 @@ static void check_for_voided_entry(void)
 				 VOIDED_DIRECTORY)));
 }
 
+static void check_for_discarded_tables(void)
+{
+	if (!damage_tables_are_discarded())
+		return;
+	node_set_discarded(rw.node);
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
+		return;
+	status_state(MEMBER_QUARANTINED, "it has discarded its tables to make room for a copy");
+	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
+}
+
 void disputes_tick(void)
 {
 	if (rw.node == NULL)
 		return;
+	check_for_discarded_tables();
 	check_for_voided_entry();
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_QUARANTINED)
 	{

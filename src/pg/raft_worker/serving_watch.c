@@ -19,6 +19,7 @@
 
 #include "operate/copy/copy.h"
 #include "state/member/damage.h"
+#include "state/member/disk_space.h"
 #include "state/member/health.h"
 #include "placement.h"
 #include "state/member/serving.h"
@@ -81,11 +82,19 @@ static bool log_holds_node_back(void)
 		   node_is_behind(rw.node);
 }
 
+/* If most disks are full, the nodes must stay in service for the commands that free space. */
+static bool is_alone_without_space(void)
+{
+	return disk_space_exhausted() != NULL && !nodedb_health->group_lacks_space[PLACEMENT_DEFAULT] &&
+		   pg_atomic_read_u32(&nodedb_health->other_is_ready);
+}
+
 static bool is_not_applying(void)
 {
 	static uint64 cannot_apply_since_ms = 0;
 	static uint64 no_applier_since_ms = 0;
-	bool cannot_apply = voided_shared->stands_at[0] != '\0' || log_holds_node_back();
+	bool cannot_apply =
+		voided_shared->stands_at[0] != '\0' || log_holds_node_back() || is_alone_without_space();
 	bool no_applier =
 		pg_atomic_read_u32(&nodedb_health->no_worker) &&
 		pg_atomic_read_u64(&nodedb_shared->turn) < pg_atomic_read_u64(&nodedb_shared->tickets_end);

@@ -14,6 +14,7 @@
 #include "operate/adoption/adoption_internal.h"
 #include "state/member/witness.h"
 
+#include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "ddl/dump_mark.h"
 #include "operate/settings/settings.h"
@@ -269,6 +270,7 @@ static void clean_databases(void)
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
 	witness_refuse();
+	damage_refuse_if_discarded();
 	state_lock("nodedb.leave_cluster()");
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));

@@ -116,6 +116,21 @@ typedef struct CopyError
 	char hint[WIRE_COPY_TEXT_MAX];
 } CopyError;
 
+/* D: whether a copy would fit on this node's disks. */
+typedef enum CopyFit
+{
+	COPY_FIT_NONE,	  /* it would not, it would be refused, or that is unknown */
+	COPY_FIT_INSTEAD, /* only in place of this node's tables */
+	COPY_FIT_BESIDE
+} CopyFit;
+
+typedef struct CopyRoom
+{
+	CopyFit fit;
+	uint64 copy_bytes;
+	char obstacle[2 * WIRE_COPY_TEXT_MAX]; /* why the node cannot make room, or empty */
+} CopyRoom;
+
 typedef struct CopyShared
 {
 	slock_t lock; /* protects `in` and `out` */
@@ -150,6 +165,11 @@ typedef struct CopyShared
 	uint64 stops;		  /* since the start */
 	uint64 failures;	  /* attempts that ended with an error, since the start */
 	bool log_needs_copy;  /* the node cannot catch up from the log */
+
+	/* D: making room for a copy (room.c, raft_worker/copies_room.c) */
+	CopyRoom room;		  /* by the planner, or by the raft worker while none runs; under `lock` */
+	bool discards_tables; /* by the raft worker, before it starts the receiver */
+	bool waits_for_room;  /* by the receiver: it could not write the last message */
 } CopyShared;
 
 extern CopyShared *copy_shared;
@@ -186,6 +206,10 @@ extern CopyFailure copy_stopped(CopyError *error, uint64 *stops);
 extern void copy_forget_refusal(void);
 /* Request a copy, even if the node has stopped trying. */
 extern void copy_request(bool discard_own, bool keeps_objects);
+
+/* room.c: publish or read whether a copy would fit. */
+extern void copy_room_put(const CopyRoom *room);
+extern CopyRoom copy_room_get(void);
 
 /* archive.c: has this server received a copy since the last base backup of its WAL archive? */
 extern bool copy_backup_is_needed(void);

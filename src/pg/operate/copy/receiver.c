@@ -5,7 +5,7 @@
  * and offset, so receiving it twice is harmless.
  *
  * Invariants:
- * 1. Nothing is written outside directories that are named COPY_INCOMING.
+ * 1. Nothing is written outside directories that are named COPY_INCOMING, except by room.c.
  * 2. The file KEY identifies the copy and the current boot of this machine. Acknowledged data is at
  *    least in the kernel's cache, so a copy can resume after any crash except a machine crash.
  * 3. The file ALL means that every piece has arrived and the sender is no longer needed.
@@ -217,6 +217,8 @@ static bool process_message(CopySlot *slot)
 	while (status == ND_OK && problem == NULL &&
 		   (status = wire_copy_get_piece(&pieces, &p)) == ND_OK)
 		problem = write_piece(&p);
+	copy_shared->waits_for_room = problem != NULL;
+	copy_moved(&copy_shared->in, 0, m.total);
 	if (problem != NULL)
 		answer_message(slot, WIRE_COPY_LATER, problem);
 	else if (status != ND_NOTFOUND)
@@ -284,6 +286,7 @@ static void await_approval(void)
 static void at_exit(int code, Datum arg)
 {
 	copy_shared->receiver_pgprocno = -1;
+	copy_shared->waits_for_room = false;
 	if (pg_atomic_read_u32(&copy_shared->in_state) != COPY_IN_SEALED)
 	{
 		copy_end(&copy_shared->in, COPY_FAILED);
@@ -305,6 +308,8 @@ void nodedb_copy_receiver_main(Oid database, MemoryContext context)
 		segment = dsm_attach(copy_shared->in_slots);
 		if (segment == NULL)
 			elog(ERROR, "nodedb: the raft worker has canceled this copy");
+		if (copy_shared->discards_tables)
+			receiver_discard_tables();
 		prepare_directory();
 		if (copy_shared->keeps_objects)
 			(void) unlink(COPY_MAY_DISCARD);

@@ -17,6 +17,9 @@ extern void receiver_refuse_own(void);
 /* Raise an error or a warning if the prepared copy lacks objects of this server (own.c). */
 extern void receiver_compare_objects(void);
 
+/* Mark this node's replicated tables as discarded, and truncate them (room.c). It can be repeated. */
+extern void receiver_discard_tables(void);
+
 /* Exists if `keeps_objects` is false, so that a resumed copy is treated as before the restart. */
 #define COPY_MAY_DISCARD COPY_INCOMING "/MAY_DISCARD"
 

@@ -115,7 +115,8 @@ bool branch_can_serve(Relation rel)
 	if (status_index != 0)
 		status = REMOTE_OLD_SCHEMA;
 	else if (rel != NULL &&
-			 (replicas_table_is_remote(rel) || damage_is_listed(RelationGetRelid(rel))))
+			 (replicas_table_is_remote(rel) || damage_is_listed(RelationGetRelid(rel)) ||
+			  damage_tables_are_discarded()))
 		status = REMOTE_NOT_HERE;
 	return status == REMOTE_OK;
 }

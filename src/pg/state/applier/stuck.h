@@ -36,6 +36,7 @@ typedef struct StuckEntry
 	bool has_diverged;	   /* its data is the cause, and half of the voters have applied it */
 	bool code_has_failed;  /* the error comes from code that a schema change runs */
 	bool needs_copy;	   /* invariant 5; it implies has_diverged */
+	bool lacks_space;	   /* a disk is full */
 	char reason[DISPUTE_REASON_MAX];
 } StuckEntry;
 

@@ -5,6 +5,9 @@
  * 1 all tables are in the home database, where a key is an OID. A node copy
  * or a recovery from a backup starts a new timeline, and so invalidates the file. A heavyweight
  * lock serializes the processes that add or remove a table and write the file.
+ *
+ * The mark of discarded tables is an empty relation file. Its creation is in the WAL before the
+ * truncations, so that every server that replays those has the mark too.
  */
 #include "damage.h"
 
@@ -19,10 +22,13 @@
 
 #include "access/xlog.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_tablespace.h"
+#include "catalog/storage_xlog.h"
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
 #include "storage/fd.h"
 #include "storage/lmgr.h"
+#include "storage/sinval.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -32,6 +38,8 @@
 #define LIST_FORMAT_HOME 1
 #define LIST_FORMAT_DATABASES 2
 #define NOT_LOADED PG_UINT32_MAX
+#define MARK_NUMBER 16383 /* above initdb's shared catalogs, and below all later file numbers */
+#define MARK_FILE "global/" CppAsString2(MARK_NUMBER)
 
 DamageShared *damage_shared = NULL;
 
@@ -141,6 +149,8 @@ static void load_list(void)
 	uint64 keys[DAMAGE_TABLES_MAX];
 	uint32 count = read_file(keys);
 
+	if (access(MARK_FILE, F_OK) == 0)
+		s->are_discarded = true;
 	SpinLockAcquire(&s->lock);
 	if (pg_atomic_read_u32(&s->table_count) == NOT_LOADED)
 	{
@@ -413,6 +423,42 @@ bool damage_remove(Oid relid, uint64 mismatch_count)
 	return removed;
 }
 
+/* ---- discarded tables ---- */
+
+bool damage_tables_are_discarded(void)
+{
+	static uint64 checked_at = PG_UINT64_MAX;
+
+	(void) damage_table_count();
+	/*
+	 * A standby can replay the mark at any time. A truncation sends an invalidation, which this
+	 * process receives when it locks the table.
+	 */
+	if (pg_atomic_read_u32(&damage_shared->table_count) == NOT_LOADED &&
+		checked_at != SharedInvalidMessageCounter)
+	{
+		checked_at = SharedInvalidMessageCounter;
+		if (access(MARK_FILE, F_OK) == 0)
+			damage_shared->are_discarded = true;
+	}
+	return damage_shared->are_discarded;
+}
+
+void damage_mark_discarded(void)
+{
+	RelFileLocator mark = {GLOBALTABLESPACE_OID, InvalidOid, MARK_NUMBER};
+	FILE *file = AllocateFile(MARK_FILE, "w");
+
+	if (file == NULL || FreeFile(file) != 0)
+		ereport(ERROR,
+				(errcode_for_file_access(), errmsg("could not create file \"%s\": %m", MARK_FILE)));
+	damage_shared->are_discarded = true;
+	fsync_fname(MARK_FILE, false);
+	fsync_fname("global", true);
+	log_smgrcreate(&mark, MAIN_FORKNUM);
+	XLogFlush(XactLastRecEnd);
+}
+
 /* ---- refusing access ---- */
 
 /*
@@ -435,8 +481,22 @@ pg_noreturn static void refuse_table(const char *name)
 							"nodedb.status().")));
 }
 
+void damage_refuse_if_discarded(void)
+{
+	if (damage_tables_are_discarded())
+		ereport(ERROR,
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
+				 errmsg("this server has discarded the rows of its replicated tables"),
+				 errdetail("The node has made room on its disk for a copy of another node."),
+				 errhint("Use another node. If this server is a standby or a restored backup, "
+						 "recover it to an earlier time.")));
+}
+
 void damage_refuse_if_listed(Relation rel)
 {
+	if (damage_tables_are_discarded() && RelationGetNamespace(rel) != nodedb_schema_oid() &&
+		nodedb_is_distributed(rel))
+		damage_refuse_if_discarded();
 	if (damage_is_listed(RelationGetRelid(rel)) && serves_clients())
 		refuse_table(RelationGetRelationName(rel));
 }

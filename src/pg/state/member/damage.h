@@ -7,6 +7,8 @@
  * 1. Only replay and nodedb's own workers, other than branches, read or change a listed table.
  * 2. The list survives a restart. It does not survive a node copy, which replaces the tables.
  * 3. A table leaves the list only if its mismatch count has not changed since it was verified.
+ * 4. Once this node has begun to discard its tables (operate/copy/room.c), all of them are out of
+ *    service until a node copy replaces them. That includes its standbys and restored backups.
  */
 #ifndef NODEDB_DAMAGE_H
 #define NODEDB_DAMAGE_H
@@ -27,6 +29,8 @@ typedef struct DamageShared
 	pg_atomic_uint32 slots_used;	/* no slot at or above this one was ever used */
 	uint64 keys[DAMAGE_TABLES_MAX]; /* the database ID, then the table's OID; 0 if free */
 	uint64 mismatches[DAMAGE_TABLES_MAX];
+
+	volatile bool are_discarded; /* invariant 4; loaded with the list */
 
 	pg_atomic_uint64 repaired_rows; /* the repair workers: rows deleted or inserted */
 } DamageShared;
@@ -58,6 +62,12 @@ extern void damage_forget_dropped_databases(void);
 /* For CREATE DATABASE, in its transaction: a new database has its template's damaged tables. */
 extern void damage_copy_database(Oid template_id, Oid new_id);
 
+/* Invariant 4. */
+extern bool damage_tables_are_discarded(void);
+extern void damage_refuse_if_discarded(void);
+/* Returns when the mark is durable. */
+extern void damage_mark_discarded(void);
+
 /* The following functions refer to the current database. */
 extern bool damage_is_listed(Oid relid);
 /* The OIDs of the listed tables. */
@@ -68,7 +78,8 @@ extern void damage_refuse_if_listed(Relation rel);
 
 static inline void damage_check_access(Relation rel)
 {
-	if (unlikely(damage_shared != NULL && pg_atomic_read_u32(&damage_shared->table_count) != 0))
+	if (unlikely(damage_shared != NULL && (pg_atomic_read_u32(&damage_shared->table_count) != 0 ||
+										   damage_shared->are_discarded)))
 		damage_refuse_if_listed(rel);
 }
 

@@ -58,6 +58,9 @@ typedef struct NodedbHealth
 	pg_atomic_uint64 frees_space_until_ms; /* backends: a command such as DROP TABLE is running */
 	pg_atomic_uint32 full_group_count;
 	volatile bool group_lacks_space[ENTRY_GROUPS_MAX + 1];
+	volatile bool group_lacks_tablespace[ENTRY_GROUPS_MAX + 1];
+	volatile bool tablespace_is_full; /* any of this node's */
+	pg_atomic_uint32 exhausted_disk;  /* an ExhaustedDisk */
 
 	SlowCommits slow_commits;
 	ReplicaStatus replicas;

@@ -105,7 +105,7 @@ static ServingReason find_reason(void)
 		case MEMBER_STARTING:
 			return SERVING_STARTING;
 		case MEMBER_QUARANTINED:
-			return SERVING_QUARANTINED;
+			return damage_shared->are_discarded ? SERVING_NOT_APPLYING : SERVING_QUARANTINED;
 		case MEMBER_FAILED:
 			return SERVING_FAILED;
 		case MEMBER_RUNNING:

@@ -118,6 +118,11 @@ void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg)
 		background_sleep(POLL_MS);
 	PG_ENSURE_ERROR_CLEANUP(terminate_worker, PointerGetDatum(worker));
 	{
+		pid_t pid;
+
+		/* A caller without a database is not notified. */
+		while (!OidIsValid(MyDatabaseId) && GetBackgroundWorkerPid(worker, &pid) != BGWH_STOPPED)
+			background_sleep(POLL_MS);
 		(void) WaitForBackgroundWorkerShutdown(worker);
 	}
 	PG_END_ENSURE_ERROR_CLEANUP(terminate_worker, PointerGetDatum(worker));

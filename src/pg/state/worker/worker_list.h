@@ -161,7 +161,10 @@ WORKER(COPY_SENDER, "nodedb copy sender", nodedb_copy_sender_main,
 /* operate/copy/receiver.c: receives a node copy and prepares it. */
 WORKER(COPY_RECEIVER, "nodedb copy receiver", nodedb_copy_receiver_main,
 	   .connection = CONNECT_HOME)
-/* operate/copy/own.c: a database task that looks for objects that a node copy would destroy. */
+/* operate/copy/room.c: finds out whether a node copy would fit on this node's full disk. */
+WORKER(COPY_PLANNER, "nodedb copy planner", nodedb_copy_planner_main,
+	   .connection = CONNECT_HOME)
+/* operate/copy/own.c, room.c: a database task that examines or discards what a copy replaces. */
 WORKER(COPY_INSPECTOR, "nodedb copy inspector", nodedb_database_call_main,
 	   .connection = CONNECT_GIVEN, .prepare = "nodedb_database_call_prepare",
 	   .fixed = "log_min_messages=warning")
