@@ -414,6 +414,26 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             fails("55000", session.execute, BATCH % (0, 1))
 
 
+@test
+def a_list_of_the_tuple_ids_of_a_page_is_a_batch(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, SIZE)
+    page = [f"(0,{offset})" for offset in range(1, 10)]
+    array = '{"%s"}' % '","'.join(page)
+    find = "SELECT FROM paged WHERE ctid "
+    with c.connect(2) as session:
+        fails("55000", session.execute, find + "IN ('%s')" % "', '".join(page))
+        fails("55000", session.execute, find + f"= ANY ('{array}')")
+        for parameter in "$1", "$1::text::tid[]", "$1::text[]::tid[]":
+            fails("55000", session.execute, find + f"= ANY ({parameter})", array)
+        for tid in page[:2]:
+            session.execute(find + "= $1", tid)
+        session.execute("BEGIN")
+        own = session.value("SELECT array_agg(ctid) FROM paged")
+        equal(len(session.execute(find + "= ANY ($1)", own)), 40)
+
+
 def check_refused(c, cause):
     error = fails("55000", c.execute, 2, BATCH % (0, 1))
     equal(cause in error.detail, True, error.detail)

@@ -452,6 +452,23 @@ static Node *estimate_input(Node *input, ParamListInfo parameters)
 	return depends_on_rows(input, NULL) ? input : estimate_expression_value(&root, input);
 }
 
+/* Whether the input is an array, or the conversion of each element of one. */
+static bool is_array_input(const Node *input)
+{
+	return exprType(input) == TIDARRAYOID ||
+		   (IsA(input, CoerceViaIO) && IsA(((const CoerceViaIO *) input)->arg, CaseTestExpr));
+}
+
+static bool has_offset(const List *tids, OffsetNumber offset)
+{
+	const ListCell *cell;
+
+	foreach (cell, tids)
+		if (((ItemPointer) lfirst(cell))->ip_posid == offset)
+			return true;
+	return false;
+}
+
 TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 {
 	const List *examined = linitial_node(RangeTblEntry, plan->rtable)->values_lists;
@@ -476,9 +493,12 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 		{
 			flow.brings_unknown = true;
 			/* Before TID range scans, a batch generated all tuple IDs of its pages. */
-			flow.may_be_batch |= !IsA(lfirst(cell), Var) && depends_on_rows(lfirst(cell), NULL);
+			flow.may_be_batch |= !IsA(lfirst(cell), Var) && (depends_on_rows(lfirst(cell), NULL) ||
+															 is_array_input(lfirst(cell)));
 		}
 	}
+	/* The client can generate them too. Unlike most lists of chosen rows, they start at a page. */
+	flow.may_be_batch |= has_offset(flow.known, 1) && has_offset(flow.known, 2);
 	return flow;
 }
 
