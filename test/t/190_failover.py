@@ -464,6 +464,16 @@ def no_later_size_replaces_a_smaller_one(c):
 
 
 @test
+def a_role_that_has_not_measured_answers_for_all_roles(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
+    check_refused(c, "another role read")
+    c.execute(2, SIZE)
+    check_accepted(c)
+
+
+@test
 def a_sufficient_size_from_another_node_outlasts_growth(c):
     prepare(c)
     create_uneven_table(c)
@@ -533,6 +543,9 @@ def a_size_from_a_failed_node_is_refused(c):
         c.kill(1)
         try:
             fails("55000", running.execute, BATCH % (1, 2))
+            error = fails("55000", c.execute, 2,
+                          "SET LOCAL SESSION AUTHORIZATION pg_read_all_data;" + BATCH % (0, 1))
+            equal("another role has read" in error.detail, True, error.detail)
             equal(count_as_pinned_tool(c), 40)
         finally:
             c.start(1)
@@ -634,7 +647,8 @@ def a_renamed_role_keeps_its_sizes(c):
     c.wait_caught_up()
     error = fails("55000", c.execute, 2,
                   "SET LOCAL SESSION AUTHORIZATION second_name;" + BATCH % (0, 1))
-    equal("on node 1, which gave" in error.detail, True, error.detail)
+    equal("your role read" in error.detail, True, error.detail)
+    c.execute(2, SIZE)
     check_accepted(c)
     c.execute(1, "DROP ROLE first_name, second_name")
 

@@ -30,6 +30,7 @@
 
 #define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
 #define UNMARKED_ANSWER_MS 1000
+#define ANY_ROLE 1 /* invariant 6; the keys of real roles are even */
 
 /* What this node knows about the table and one role of a batch. */
 typedef struct Batch
@@ -82,6 +83,8 @@ static void note_count(Oid relid, uint64 pages, bool is_relpages)
 	page_marks_await_resets();
 	key.source = (uint64) page_marks_last_reset(key.table).epoch;
 	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
+	key.role = ANY_ROLE;
+	size_notes_merge(key, pages, Max(epoch, size_notes_run()));
 	for (int i = find_roles(roles); i-- > 0;)
 		do
 		{
@@ -198,6 +201,11 @@ pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
 					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
 }
 
+static const char *name_reader(const Batch *batch)
+{
+	return batch->key.role == ANY_ROLE ? "another role" : "your role";
+}
+
 static bool is_marked(const Batch *batch, NdNodeId node)
 {
 	const ListCell *cell;
@@ -294,8 +302,9 @@ static void check_estimate(const Batch *batch, NdNodeId node, const SizeReport *
 static void check_own_mark(const Batch *batch, const PageMark *mark)
 {
 	if (mark->timeline != GetWALInsertionTimeLine())
-		refuse_batch(batch, "Your role has read sizes on this node before it was rebuilt.");
-	if (mark->is_for_relpages &&
+		refuse_batch(batch, psprintf("This node was rebuilt after %s had read sizes on it.",
+									 name_reader(batch)));
+	if (mark->is_for_relpages && batch->key.role != ANY_ROLE &&
 		(mark->run != size_notes_run() ||
 		 size_notes_lost_estimate(estimate_key(batch->key), batch->creation.time_us)))
 		refuse_batch(batch,
@@ -308,26 +317,25 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 	SizeReport report;
 
 	if (must_answer && batch->may_be_renamed)
-		refuse_batch(batch, psprintf("Your role has read sizes on node %u, when the table may have "
-									 "had another name.",
-									 node));
+		refuse_batch(batch,
+					 psprintf("The table may have had another name when %s read sizes on node %u.",
+							  name_reader(batch), node));
 	if (!size_notes_ask(node, batch->key, must_answer ? MARKED_ANSWER_MS : UNMARKED_ANSWER_MS,
 						&report))
 	{
 		if (must_answer)
-			refuse_batch(batch, psprintf("Node %u does not answer, and your role has read sizes "
-										 "there.",
-										 node));
+			refuse_batch(batch, psprintf("Node %u does not answer, and %s has read sizes there.",
+										 node, name_reader(batch)));
 		check_estimate(batch, node, NULL);
 		return;
 	}
 	if (has_lost_counts(batch, node, &report))
-		refuse_batch(batch,
-					 psprintf("Node %u no longer knows which sizes your role has read.", node));
+		refuse_batch(batch, psprintf("Node %u no longer knows which sizes %s has read.", node,
+									 name_reader(batch)));
 	if (!covers_copy(batch, &report))
-		refuse_batch(batch, psprintf("Your role has read the table's size or pg_class.relpages on "
+		refuse_batch(batch, psprintf("Earlier, %s read the table's size or pg_class.relpages on "
 									 "node %u, which gave " UINT64_FORMAT " pages.",
-									 node, report.pages));
+									 name_reader(batch), node, report.pages));
 	check_estimate(batch, node, &report);
 }
 
@@ -358,7 +366,7 @@ static void check_role(Batch batch, uint32 role, const List *marks)
 	{
 		PageMark *mark = lfirst(cell);
 
-		if (mark->role != role)
+		if (mark->role != role && role != ANY_ROLE)
 			continue;
 		if (mark->node == nodedb_shared->self)
 			check_own_mark(&batch, mark);
@@ -406,6 +414,20 @@ static List *list_covering_marks(const Batch *batch)
 	return marks;
 }
 
+static bool has_measured_here(const Batch *batch, const List *roles)
+{
+	SizeNoteKey key = batch->key;
+	const ListCell *cell;
+
+	foreach (cell, roles)
+	{
+		key.role = lfirst_oid(cell);
+		if (size_notes_get(key).time_us != 0)
+			return true;
+	}
+	return false;
+}
+
 void tid_pages_check(const List *relids)
 {
 	const ListCell *cell;
@@ -422,6 +444,8 @@ void tid_pages_check(const List *relids)
 
 		for (int i = find_roles(roles); i-- > 0;)
 			keys = list_concat_unique_oid(keys, list_role_keys(roles[i], marks));
+		if (!has_measured_here(&batch, keys))
+			keys = lappend_oid(keys, ANY_ROLE);
 		foreach (key, keys)
 			check_role(batch, lfirst_oid(key), marks);
 	}

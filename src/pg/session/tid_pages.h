@@ -19,6 +19,8 @@
  * 5. Roles, and tables that are older than the cluster, are known by their names. A role answers for
  *    every name that it may have had. Such a table needs a reset if its name may have changed and
  *    the role has a mark on another node.
+ * 6. If this node has no count for the session's roles, the bound may be from another role. The
+ *    session then answers for the counts and marks of all roles.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
