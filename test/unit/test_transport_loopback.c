@@ -68,7 +68,7 @@ static void start(NdNodeId id, uint32_t incarnation, uint64_t cluster)
 {
 	char		name[16];
 	TransportConfig config = {.cluster_id = cluster, .self = id, .incarnation = incarnation, .listen = name, .send_queue_bytes_max = 10};
-	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, NULL, &told[id], NULL, NULL};
+	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, NULL, &told[id], NULL, NULL, NULL};
 
 	snprintf(name, sizeof name, "node%u", id);
 	assert_int_equal(loopback_create(hub, &config, &callbacks, &t[id]), ND_OK);
