@@ -215,7 +215,7 @@ static uint64 add_needs(Disks *all, NdNodeId donor)
 						   true, &sizes);
 	if (failure != NULL)
 		ereport(ERROR,
-				(errcode(ERRCODE_CONNECTION_FAILURE),
+				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("could not get the size of node %u", donor), errdetail("%s", failure)));
 	total = donor_bytes(sizes, "");
 	data->free_bytes +=
