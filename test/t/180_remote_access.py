@@ -488,7 +488,7 @@ def a_backfill_by_page_updates_every_row_or_fails(c):
             c.execute(node, backfill)
             equal(len(c.execute(node, "UPDATE %s SET n = 0 WHERE n = 1 RETURNING 1" % table)), 60)
     for node in c:
-        poll("relpages", lambda: int(c.value(node, BOUNDS[2].format("refilled"))) > 0)
+        poll("relpages", lambda: int(c.value(node, BOUNDS[2].format("refilled"))) >= 8)
 
 
 @test

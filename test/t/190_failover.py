@@ -505,22 +505,38 @@ def relpages_from_another_node_is_refused(c):
 
 
 @test
-def relpages_that_another_node_left_stale_is_refused(c):
+def relpages_covers_the_copy_without_a_local_vacuum(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(2, RELPAGES)
-    check_accepted(c)
+    pages = c.value(2, SIZE)
+    row = "FROM pg_class c WHERE relname = 'paged'"
     c.execute(1, "VACUUM paged")
-    c.execute(2, RELPAGES)
-    # Like autovacuum, this corrects the value without a client's ANALYZE or VACUUM.
-    c.execute(2, f"UPDATE pg_class SET relpages = ({SIZE}) WHERE relname = 'paged'")
-    check_refused(c, "VACUUM on node 1")
-    c.execute(2, "ANALYZE paged")
-    c.execute(2, RELPAGES)
-    check_refused(c, "VACUUM on node 1")
-    c.execute(2, RESET)
-    c.execute(2, RELPAGES)
-    check_accepted(c)
+    with c.connect(2) as session, c.connect(2) as blocker:
+        equal(count_by_pages(session, session.value(RELPAGES)), 40)
+        session.execute("UPDATE pg_class SET relpages = 1 WHERE relname = 'paged'")
+        blocker.execute("BEGIN; LOCK paged")
+        for read in (RELPAGES, f"SELECT to_json(c) ->> 'relpages' {row}",
+                     f"SELECT {pages} {row} AND relpages = {pages} AND ctid <> '(0,0)'",
+                     f"WITH r AS MATERIALIZED (SELECT * {row}) SELECT relpages FROM r"):
+            equal(session.value(read), pages, read)
+        path = c.servers[2].data + "/relpages.txt"
+        session.execute(f"COPY pg_class (relname, relpages) TO '{path}'")
+        equal(f"paged\t{pages}" in session.value("SELECT pg_read_file($1)", path).split("\n"), True)
+    # This node stores no rows, and a bound of 0 would run no batch that could be refused.
+    with c.connect(HERE) as session:
+        fails("55000", count_by_pages, session, session.value(RELPAGES))
+
+
+@test
+def relpages_waits_for_the_rows_of_earlier_commits(c):
+    prepare(c)
+    create_uneven_table(c)
+    before = int(c.value(2, RELPAGES))
+    with c.connect(1) as far, c.connect(2) as session:
+        far.execute("INSERT INTO paged SELECT p.* FROM paged p, generate_series(1, 50)")
+        pages = session.value(RELPAGES)
+        equal(int(pages) > before, True)
+        equal(pages, session.value(SIZE))
 
 
 def count_as_pinned_tool(c):
@@ -683,26 +699,18 @@ def a_mark_from_a_slow_clock_covers_an_earlier_table(c):
 
 
 @long_test
-def a_stale_relpages_is_refused_after_a_restart_of_either_node(c):
+def a_pinned_reader_of_relpages_survives_restarts(c):
     prepare(c)
     create_uneven_table(c)
+    c.execute(1, "CREATE ROLE pinned IN ROLE pg_read_all_data")
     c.execute(1, "VACUUM paged")
-    c.execute(2, RELPAGES)
-    c.stop(1)
-    try:
-        check_refused(c, "node 1 cannot confirm")
-    finally:
-        c.start(1)
-    c.wait_caught_up()
-    check_refused(c, "node 1 cannot confirm")
-    c.restart(2)
-    c.wait_caught_up()
-    check_refused(c, "This node no longer knows")
-    # An estimate that is newer than the restarts may be too small, as on one server.
-    c.execute(2, f"{RESET}; ANALYZE paged")
-    c.execute(2, "BEGIN; INSERT INTO paged SELECT * FROM paged; ROLLBACK")
-    c.execute(2, RELPAGES)
-    check_accepted(c)
+    c.execute(2, f"SET LOCAL SESSION AUTHORIZATION pinned; {RELPAGES}")
+    for node in 1, 2:
+        c.restart(node)
+        c.wait_caught_up()
+        with c.connect(2) as session:
+            session.execute("SET SESSION AUTHORIZATION pinned")
+            equal(count_by_pages(session, session.value(RELPAGES)), 40)
 
 
 @long_test

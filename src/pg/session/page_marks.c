@@ -23,6 +23,7 @@
 #include "storage/proc.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
@@ -107,10 +108,8 @@ PageReset page_marks_last_reset(uint64 table)
 static void read_mark(TupleTableSlot *row, void *marks)
 {
 	PageMark *mark = palloc(sizeof(PageMark));
-	uint32 role_key = DatumGetUInt32(read_column(row, MARK_ROLE_KEY));
 
-	*mark = (PageMark){.role = role_key & ~PAGE_MARK_RELPAGES,
-					   .is_for_relpages = (role_key & PAGE_MARK_RELPAGES) != 0,
+	*mark = (PageMark){.role = DatumGetUInt32(read_column(row, MARK_ROLE_KEY)),
 					   .node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
 					   .run = DatumGetInt64(read_column(row, MARK_RUN)),
 					   .timeline = DatumGetUInt32(read_column(row, MARK_TIMELINE)),
@@ -174,19 +173,25 @@ static bool is_strong_read(void)
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
 }
 
-/* A reset that begins during the statement is concurrent with it, so one wait is enough. */
-void page_marks_await_resets(void)
+/* A commit that begins during the statement is concurrent with it, so one wait is enough. */
+void page_marks_await_group(uint32 group)
 {
-	static LocalTransactionId awaited_transaction;
-	static TimestampTz awaited_statement;
+	static LocalTransactionId transaction;
+	static TimestampTz statement;
+	static Bitmapset *awaited; /* in the memory of that transaction */
+	MemoryContext caller;
 
-	if ((awaited_transaction == pg_lxid(MyProc) &&
-		 awaited_statement == GetCurrentStatementStartTimestamp()) ||
-		!OidIsValid(find_table("page_marks")) || !is_strong_read())
+	if (transaction != pg_lxid(MyProc) || statement != GetCurrentStatementStartTimestamp())
+		awaited = NULL;
+	if (bms_is_member((int) group, awaited) || !OidIsValid(find_table("page_marks")) ||
+		!is_strong_read())
 		return;
-	read_know_schema(); /* the resets are in the same group */
-	awaited_transaction = pg_lxid(MyProc);
-	awaited_statement = GetCurrentStatementStartTimestamp();
+	read_know(group);
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	awaited = bms_add_member(awaited, (int) group);
+	MemoryContextSwitchTo(caller);
+	transaction = pg_lxid(MyProc);
+	statement = GetCurrentStatementStartTimestamp();
 }
 
 static void await_mark(uint32 role, int64 epoch)

@@ -26,13 +26,9 @@
 
 #include "nodes/pg_list.h"
 
-/* Added to a role's key in the mark for pg_class.relpages, which is separate from that for sizes. */
-#define PAGE_MARK_RELPAGES 1
-
 typedef struct PageMark
 {
 	uint32 role;
-	bool is_for_relpages;
 	uint32 node;
 	int64 run;		 /* size_notes_run() */
 	uint32 timeline; /* changes when nodedb rebuilds the node */
@@ -51,8 +47,8 @@ typedef struct PageReset
 extern PageReset page_marks_last_reset(uint64 table);
 /* All PageMarks, as far as this node has applied them. */
 extern List *page_marks_list(void);
-/* Invariant 3. Call it before page_marks_last_reset() when a client gets a count. */
-extern void page_marks_await_resets(void);
+/* If the read is strong, wait for a local group. Resets are in the default one (invariant 3). */
+extern void page_marks_await_group(uint32 group);
 /* Invariants 1 and 2. */
 extern void page_marks_require(uint32 role, int64 epoch);
 /* A task of the lease worker. Returns false if work remains. */

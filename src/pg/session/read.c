@@ -912,7 +912,7 @@ run_copy(UtilityCall *call)
 	MemoryContext memory = CurrentMemoryContext;
 
 	if (concerned())
-		read_tids_note_copy((CopyStmt *) call->pstmt->utilityStmt);
+		call->pstmt = read_tids_rewrite_copy(call->pstmt);
 	read_duplicate_forget();
 	PG_TRY();
 	{
@@ -924,8 +924,6 @@ run_copy(UtilityCall *call)
 		PG_RE_THROW();
 	}
 	PG_END_TRY();
-	if (concerned())
-		read_tids_note_copy((CopyStmt *) call->pstmt->utilityStmt);
 }
 
 /* Returns the view that COPY TO reads under, if it needs one of its own. */

@@ -143,10 +143,10 @@ extern void read_gaps_before_copy(const ReadGroups *groups);
 
 /* Call this when a plan has been started. Raises an error if it may use a ctid of another replica. */
 extern void read_tids_started(QueryDesc *query);
-/* Note the values of pg_class.relpages that a started plan reads, also in a parallel worker. */
+/* Correct and note the pg_class.relpages that a started plan reads, also in a parallel worker. */
 extern void read_tids_watch_relpages(QueryDesc *query);
-/* The same for COPY pg_class TO. Call it before and after, because the values can change. */
-extern void read_tids_note_copy(const CopyStmt *copy);
+/* Turns COPY pg_class TO into the COPY of a query, which is then watched. Returns others as they are. */
+extern PlannedStmt *read_tids_rewrite_copy(PlannedStmt *plan);
 /* Before a query is planned. A trigger can pass on the ctid of its row without reading a table. */
 extern void read_tids_planning(Query *query);
 

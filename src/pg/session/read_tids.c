@@ -41,6 +41,7 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
 #include "storage/bufmgr.h"
 #include "storage/lock.h"
@@ -263,6 +264,69 @@ static bool names_relpages(const PlannedStmt *plan)
 	return false;
 }
 
+static void correct_relpages(TupleTableSlot *class_row)
+{
+	bool is_null;
+	int32 stored = DatumGetInt32(slot_getattr(class_row, Anum_pg_class_relpages, &is_null));
+	int32 pages = tid_pages_correct_relpages(
+		DatumGetObjectId(slot_getattr(class_row, Anum_pg_class_oid, &is_null)), stored);
+
+	if (pages == stored)
+		return;
+	/* Materializing gives the slot a private copy of the row. */
+	((Form_pg_class) GETSTRUCT(ExecFetchSlotHeapTuple(class_row, true, NULL)))->relpages = pages;
+	slot_getallattrs(class_row);
+	class_row->tts_values[Anum_pg_class_relpages - 1] = Int32GetDatum(pages);
+}
+
+static Datum correct_and_evaluate(ExprState *wrapper, ExprContext *context, bool *is_null)
+{
+	ExprState *expression = wrapper->evalfunc_private;
+
+	correct_relpages(context->ecxt_scantuple);
+	return expression->evalfunc(expression, context, is_null);
+}
+
+/* An expression's steps point into it, so it must stay in its place. */
+static ExprState wrap_expression(ExprState *expression)
+{
+	ExprState wrapper = *expression;
+
+	wrapper.evalfunc = correct_and_evaluate;
+	wrapper.evalfunc_private = expression;
+	return wrapper;
+}
+
+static bool filters_by_relpages(const Scan *scan)
+{
+	Bitmapset *columns = NULL;
+
+	pull_varattnos((Node *) scan->plan.qual, scan->scanrelid, &columns);
+	return bms_is_member(Anum_pg_class_relpages - FirstLowInvalidHeapAttributeNumber, columns) ||
+		   bms_is_member(InvalidAttrNumber - FirstLowInvalidHeapAttributeNumber, columns);
+}
+
+/* A scan evaluates its filter and its result before it returns the row. */
+static void wrap_scan_expressions(PlanState *node)
+{
+	MemoryContext caller = MemoryContextSwitchTo(node->state->es_query_cxt);
+	ExprState *filter = node->qual;
+	ProjectionInfo *result = node->ps_ProjInfo;
+
+	if (filters_by_relpages((Scan *) node->plan))
+	{
+		node->qual = makeNode(ExprState);
+		*node->qual = wrap_expression(filter);
+	}
+	if (result != NULL)
+	{
+		node->ps_ProjInfo = makeNode(ProjectionInfo);
+		node->ps_ProjInfo->pi_state = wrap_expression(&result->pi_state);
+		node->ps_ProjInfo->pi_exprContext = result->pi_exprContext;
+	}
+	MemoryContextSwitchTo(caller);
+}
+
 static TupleTableSlot *run_and_note_relpages(PlanState *node)
 {
 	TupleTableSlot *class_row = ((ScanState *) node)->ss_ScanTupleSlot;
@@ -278,6 +342,8 @@ static TupleTableSlot *run_and_note_relpages(PlanState *node)
 	if (TupIsNull(row))
 		return row;
 	caller = MemoryContextSwitchTo(node->ps_ExprContext->ecxt_per_tuple_memory);
+	if (node->ps_ProjInfo == NULL)
+		correct_relpages(class_row);
 	tid_pages_estimated(DatumGetObjectId(slot_getattr(class_row, Anum_pg_class_oid, &is_null)),
 						DatumGetUInt32(slot_getattr(class_row, Anum_pg_class_relpages, &is_null)));
 	MemoryContextSwitchTo(caller);
@@ -288,7 +354,10 @@ static bool watch_class_scans(PlanState *node, void *arg)
 {
 	if (scans_heap(node->plan) &&
 		RelationGetRelid(((ScanState *) node)->ss_currentRelation) == RelationRelationId)
+	{
+		wrap_scan_expressions(node);
 		node->ExecProcNode = run_and_note_relpages;
+	}
 	return planstate_tree_walker(node, watch_class_scans, arg);
 }
 
@@ -298,23 +367,39 @@ void read_tids_watch_relpages(QueryDesc *query)
 		(void) watch_class_scans(query->planstate, NULL);
 }
 
-void read_tids_note_copy(const CopyStmt *copy)
+static ResTarget *make_target(Node *field)
 {
-	SysScanDesc scan;
-	HeapTuple row;
+	ResTarget *target = makeNode(ResTarget);
+	ColumnRef *column = makeNode(ColumnRef);
+
+	column->fields = list_make1(field);
+	column->location = target->location = -1;
+	target->val = (Node *) column;
+	return target;
+}
+
+PlannedStmt *read_tids_rewrite_copy(PlannedStmt *plan)
+{
+	CopyStmt *copy = (CopyStmt *) plan->utilityStmt;
+	SelectStmt *query;
+	const ListCell *name;
 
 	if (copy->is_from || copy->relation == NULL || rights_are_nodedbs() ||
 		(copy->attlist != NIL && !list_member(copy->attlist, makeString("relpages"))) ||
 		RangeVarGetRelid(copy->relation, NoLock, true) != RelationRelationId)
-		return;
-	scan = catalog_scan_all(RelationRelationId);
-	while ((row = systable_getnext(scan)) != NULL)
-	{
-		const FormData_pg_class *form = (Form_pg_class) GETSTRUCT(row);
-
-		tid_pages_estimated(form->oid, (BlockNumber) form->relpages);
-	}
-	catalog_scan_end(scan);
+		return plan;
+	plan = copyObject(plan);
+	copy = (CopyStmt *) plan->utilityStmt;
+	query = makeNode(SelectStmt);
+	query->fromClause = list_make1(copy->relation);
+	if (copy->attlist == NIL)
+		query->targetList = list_make1(make_target((Node *) makeNode(A_Star)));
+	foreach (name, copy->attlist)
+		query->targetList = lappend(query->targetList, make_target(lfirst(name)));
+	copy->query = (Node *) query;
+	copy->relation = NULL;
+	copy->attlist = NIL;
+	return plan;
 }
 
 /* ---- statements ---- */

@@ -6,11 +6,12 @@
 #include "page_marks.h"
 #include "tid_marks.h"
 
+#include "placement.h"
 #include "scale/remote/sizes.h"
 #include "state/member/cluster_version.h"
+#include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
 #include "util/catalog_scan.h"
-#include "util/monotonic.h"
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
@@ -23,10 +24,12 @@
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
-#include "utils/timestamp.h"
+
+#include <sys/stat.h>
 
 #define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
 #define UNMARKED_ANSWER_MS 1000
@@ -40,10 +43,8 @@ typedef struct Batch
 	SizeNoteKey key;   /* of the role's counts */
 	SizeNote creation; /* the table's SIZE_NOTE_CREATED */
 	int64 epoch;
-	BlockNumber relpages;
 	bool may_be_renamed; /* invariant 5 */
 	List *marks;		 /* the role's PageMarks that cover the table */
-	SizeNote estimate;	 /* the role's SIZE_NOTE_ESTIMATE */
 } Batch;
 
 /* The roles that the session acts for. Returns their number. */
@@ -54,33 +55,23 @@ static int find_roles(Oid roles[2])
 	return roles[0] == roles[1] ? 1 : 2;
 }
 
-static SizeNoteKey estimate_key(SizeNoteKey count)
-{
-	count.kind = SIZE_NOTE_ESTIMATE;
-	return count;
-}
-
 /* ---- what the client reads ---- */
 
-/* The client's snapshot may be older than the latest update. */
-static int64 find_update_time_us(uint64 table, uint64 relpages)
+static bool is_watched(Oid relid)
 {
-	SizeNote update = size_notes_get((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES});
-
-	return relpages >= update.value ? (int64) update.time_us : 0;
+	return relid >= FirstNormalObjectId && (MyBackendType == B_BACKEND || IsParallelWorker()) &&
+		   tid_marks_apply_to(relid) && get_rel_namespace(relid) != nodedb_schema_oid();
 }
 
-static void note_count(Oid relid, uint64 pages, bool is_relpages)
+void tid_pages_measured(Oid relid, uint64 pages)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
 	Oid roles[2];
 	int64 epoch;
 
-	if ((MyBackendType != B_BACKEND && !IsParallelWorker()) || !tid_marks_apply_to(relid) ||
-		get_rel_namespace(relid) == nodedb_schema_oid() ||
-		(key.table = size_notes_table_key(relid)) == 0)
+	if (!is_watched(relid) || (key.table = size_notes_table_key(relid)) == 0)
 		return;
-	page_marks_await_resets();
+	page_marks_await_group(PLACEMENT_DEFAULT);
 	key.source = (uint64) page_marks_last_reset(key.table).epoch;
 	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
 	key.role = ANY_ROLE;
@@ -90,15 +81,15 @@ static void note_count(Oid relid, uint64 pages, bool is_relpages)
 		{
 			key.role = size_notes_role_key(roles[i]);
 			size_notes_merge(key, pages, Max(epoch, size_notes_run()));
-			if (is_relpages)
-				size_notes_merge(estimate_key(key), pages, -find_update_time_us(key.table, pages));
-			page_marks_require(key.role + (is_relpages ? PAGE_MARK_RELPAGES : 0), epoch);
+			page_marks_require(key.role, epoch);
 		} while (key.role != size_notes_role_key(roles[i])); /* renamed before it was marked */
 }
 
-void tid_pages_measured(Oid relid, uint64 pages)
+static List *list_shards(Oid relid)
 {
-	note_count(relid, pages, false);
+	return relid >= FirstNormalObjectId && get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE
+			   ? sizes_shards(relid)
+			   : NIL;
 }
 
 /* A sharded table's relpages is the sum of its shards', and can be the bound for each of them. */
@@ -106,12 +97,57 @@ void tid_pages_estimated(Oid relid, uint64 pages)
 {
 	const ListCell *shard;
 
-	if (relid < FirstNormalObjectId)
-		return;
-	note_count(relid, pages, true);
-	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE)
-		foreach (shard, sizes_shards(relid))
-			note_count(lfirst_oid(shard), pages, true);
+	tid_pages_measured(relid, pages);
+	foreach (shard, list_shards(relid))
+		tid_pages_measured(lfirst_oid(shard), pages);
+}
+
+/* ---- pg_class.relpages (invariant 4) ---- */
+
+/* A scan of pg_class must not wait for a table's lock, without which the storage manager is unsafe. */
+static int64 count_file_pages(const FormData_pg_class *form)
+{
+	const char *directory = GetDatabasePath(
+		MyDatabaseId, OidIsValid(form->reltablespace) ? form->reltablespace : MyDatabaseTableSpace);
+	const char *path = psprintf("%s/%u", directory, form->relfilenode);
+	struct stat file;
+	int64 pages = 0;
+
+	for (int segment = 1; stat(path, &file) == 0; segment++)
+	{
+		pages += file.st_size / BLCKSZ;
+		if (file.st_size / BLCKSZ < RELSEG_SIZE)
+			break;
+		path = psprintf("%s/%u.%d", directory, form->relfilenode, segment);
+	}
+	return pages;
+}
+
+static int64 count_copy_pages(Oid relid)
+{
+	FormData_pg_class form;
+
+	page_marks_await_group(PLACEMENT_DEFAULT); /* for schema changes */
+	if (nodedb_relid_is_distributed(relid))
+	{
+		NdGroupId group = placement_group(relid);
+
+		if (replicas_group_is_remote(group))
+			return 1;
+		page_marks_await_group(group);
+	}
+	AcceptInvalidationMessages(); /* the table may have a new file */
+	return nodedb_pg_class(relid, &form) ? count_file_pages(&form) : 0;
+}
+
+int32 tid_pages_correct_relpages(Oid relid, int32 stored)
+{
+	int64 pages = is_watched(relid) ? count_copy_pages(relid) : 0;
+	const ListCell *shard;
+
+	foreach (shard, list_shards(relid))
+		pages += count_copy_pages(lfirst_oid(shard));
+	return pages > Max(stored, 0) ? (int32) Min(pages, PG_INT32_MAX) : stored;
 }
 
 /* ---- names (invariant 5) ---- */
@@ -246,57 +282,6 @@ static bool covers_copy(const Batch *batch, const SizeReport *report)
 	return true;
 }
 
-/* ---- invariant 4 ---- */
-
-static bool has_short_estimate(const Batch *batch)
-{
-	return batch->estimate.time_us != 0 && batch->estimate.value < batch->pages;
-}
-
-/* The time of a statistics function's event on the monotonic clock, or PG_INT64_MIN. */
-static int64 find_event_time_us(PGFunction function, Oid relid)
-{
-	LOCAL_FCINFO(call, 1);
-	TimestampTz time;
-
-	InitFunctionCallInfoData(*call, NULL, 1, InvalidOid, NULL, NULL);
-	call->args[0] = (NullableDatum){ObjectIdGetDatum(relid), false};
-	time = DatumGetTimestampTz(function(call));
-	return call->isnull ? PG_INT64_MIN : (int64) monotonic_us() - (GetCurrentTimestamp() - time);
-}
-
-/* Whether the estimate reflects this copy as it was after a time, also thanks to autovacuum. */
-static bool is_estimate_newer(const Batch *batch, int64 time_us)
-{
-	if ((batch->creation.time_us != 0 && (int64) batch->creation.time_us > time_us) ||
-		(batch->estimate.stamp != 0 && -batch->estimate.stamp > time_us))
-		return true;
-	return batch->estimate.value >= batch->relpages &&
-		   (find_event_time_us(pg_stat_get_last_autoanalyze_time, batch->relid) > time_us ||
-			find_event_time_us(pg_stat_get_last_autovacuum_time, batch->relid) > time_us);
-}
-
-static bool has_missed_command(const Batch *batch, const SizeReport *report)
-{
-	return report->maintained_us != PG_INT64_MIN &&
-		   (batch->estimate.stamp == 0 || report->maintained_us > -batch->estimate.stamp);
-}
-
-/* `report` is NULL if the node does not answer. */
-static void check_estimate(const Batch *batch, NdNodeId node, const SizeReport *report)
-{
-	if (!has_short_estimate(batch))
-		return;
-	if (report != NULL && has_missed_command(batch, report))
-		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, where an "
-									 "ANALYZE or VACUUM on node %u had not updated it.",
-									 node));
-	if (report == NULL || !is_estimate_newer(batch, report->forgotten_us))
-		refuse_batch(batch, psprintf("Your role has read pg_class.relpages on this node, and node "
-									 "%u cannot confirm that it ran no later ANALYZE or VACUUM.",
-									 node));
-}
-
 /* ---- the check ---- */
 
 static void check_own_mark(const Batch *batch, const PageMark *mark)
@@ -304,11 +289,6 @@ static void check_own_mark(const Batch *batch, const PageMark *mark)
 	if (mark->timeline != GetWALInsertionTimeLine())
 		refuse_batch(batch, psprintf("This node was rebuilt after %s had read sizes on it.",
 									 name_reader(batch)));
-	if (mark->is_for_relpages && batch->key.role != ANY_ROLE &&
-		(mark->run != size_notes_run() ||
-		 size_notes_lost_estimate(estimate_key(batch->key), batch->creation.time_us)))
-		refuse_batch(batch,
-					 "This node no longer knows which pg_class.relpages your role has read.");
 }
 
 static void check_other_node(const Batch *batch, NdNodeId node)
@@ -326,7 +306,6 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 		if (must_answer)
 			refuse_batch(batch, psprintf("Node %u does not answer, and %s has read sizes there.",
 										 node, name_reader(batch)));
-		check_estimate(batch, node, NULL);
 		return;
 	}
 	if (has_lost_counts(batch, node, &report))
@@ -336,19 +315,17 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 		refuse_batch(batch, psprintf("Earlier, %s read the table's size or pg_class.relpages on "
 									 "node %u, which gave " UINT64_FORMAT " pages.",
 									 name_reader(batch), node, report.pages));
-	check_estimate(batch, node, &report);
 }
 
-static List *list_members(bool only_responding)
+static List *list_responding_members(void)
 {
 	const NodedbShared *shared = nodedb_shared;
 	List *nodes = NIL;
 
 	LWLockAcquire(shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < shared->n_members; i++)
-		if (!shared->members[i].witness &&
-			(!only_responding ||
-			 (shared->member_connected[i] && !shared->member_health[i].seen.silent)))
+		if (!shared->members[i].witness && shared->member_connected[i] &&
+			!shared->member_health[i].seen.silent)
 			nodes = lappend_int(nodes, (int) shared->members[i].node);
 	LWLockRelease(shared->status_lock);
 	return nodes;
@@ -356,12 +333,10 @@ static List *list_members(bool only_responding)
 
 static void check_role(Batch batch, uint32 role, const List *marks)
 {
-	List *nodes;
+	List *nodes = list_responding_members();
 	const ListCell *cell;
 
 	batch.key.role = role;
-	batch.estimate = size_notes_get(estimate_key(batch.key));
-	nodes = list_members(!has_short_estimate(&batch));
 	foreach (cell, marks)
 	{
 		PageMark *mark = lfirst(cell);
@@ -376,8 +351,6 @@ static void check_role(Batch batch, uint32 role, const List *marks)
 	foreach (cell, nodes)
 		if ((NdNodeId) lfirst_int(cell) != nodedb_shared->self)
 			check_other_node(&batch, (NdNodeId) lfirst_int(cell));
-	/* A later command would not have changed what the role has read on one server either. */
-	size_notes_remove(estimate_key(batch.key), batch.estimate);
 }
 
 static Batch describe_batch(Oid relid)
@@ -387,7 +360,6 @@ static Batch describe_batch(Oid relid)
 	Relation table = relation_open(relid, NoLock);
 
 	batch.pages = RelationGetNumberOfBlocks(table);
-	batch.relpages = (BlockNumber) table->rd_rel->relpages;
 	batch.may_be_renamed = may_be_renamed(table, reset);
 	relation_close(table, NoLock);
 	batch.key.source = (uint64) reset.epoch;

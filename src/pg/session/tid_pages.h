@@ -13,9 +13,8 @@
  *    later pages have only row versions that a loop on one server would miss too.
  * 3. A node on which the role has a mark (page_marks.h) must answer, and must have lost no count.
  *    Other nodes are asked only while they respond, in case they could not write their mark yet.
- * 4. ANALYZE and VACUUM reach other nodes late or never. A relpages that the role has read here in
- *    the meantime must cover this copy, because it would have been exact on one server. If a node
- *    cannot rule out such a command, it counts as run. This node must have lost no such relpages.
+ * 4. ANALYZE and VACUUM reach other nodes late or never, so a client never gets a relpages below this
+ *    copy's size. A remote table has at least one page, so that a loop runs a batch to be checked.
  * 5. Roles, and tables that are older than the cluster, are known by their names. A role answers for
  *    every name that it may have had. Such a table needs a reset if its name may have changed and
  *    the role has a mark on another node.
@@ -33,6 +32,8 @@
 extern void tid_pages_measured(Oid relid, uint64 pages);
 /* Note that the client gets this relpages of the relation, which need not be locked or exist. */
 extern void tid_pages_estimated(Oid relid, uint64 pages);
+/* The relpages that the client should get instead of the stored one. It locks no user table. */
+extern int32 tid_pages_correct_relpages(Oid relid, int32 stored);
 /* Raise 55000 unless the invariants hold. Call it after tid_marks_claim() for the same tables. */
 extern void tid_pages_check(const List *relids);
 

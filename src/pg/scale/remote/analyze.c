@@ -22,7 +22,6 @@
 #include "state/member/databases.h"
 #include "state/replica/analyze_requests.h"
 #include "state/replica/replicas.h"
-#include "state/replica/size_notes.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
@@ -317,16 +316,6 @@ static void request_tables(const VacuumStmt *command)
 	}
 }
 
-static void note_relpages(const VacuumStmt *command)
-{
-	ListCell *cell;
-
-	CommandCounterIncrement();
-	foreach (cell, tables_of(command))
-		if (lfirst_oid(cell) >= FirstNormalObjectId)
-			size_notes_put_relpages(lfirst_oid(cell), true);
-}
-
 void remote_analyze_utility(UtilityCall *call)
 {
 	const VacuumStmt *command = (VacuumStmt *) call->pstmt->utilityStmt;
@@ -350,10 +339,7 @@ void remote_analyze_utility(UtilityCall *call)
 	if (targets != NIL)
 		complete_command(command, targets);
 	if (databases_current_is_replicated())
-	{
 		complete_sharded_tables(command);
-		note_relpages(command);
-	}
 	if (is_analyze(command) && nodedb_replicate_ddl && cluster_runs_0_7() &&
 		databases_current_is_replicated())
 		request_tables(command);
@@ -467,8 +453,6 @@ void statistics_execute_request(StringInfo body)
 		setting_save("transaction_read_only", "on");
 		analyze_for_request(rel);
 		rights_back(&rights);
-		CommandCounterIncrement();
-		size_notes_put_relpages(relid, false);
 	}
 	relation_close(rel, NoLock);
 }

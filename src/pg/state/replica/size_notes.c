@@ -18,8 +18,7 @@
 #define SET_ENTRIES 16
 #define RECENT_US ((uint64) USECS_PER_DAY)
 #define REQUEST_BYTES 20
-#define REPLY_BYTES 48
-#define NEVER PG_UINT64_MAX /* as an age */
+#define REPLY_BYTES 32
 
 typedef struct NoteEntry
 {
@@ -29,12 +28,9 @@ typedef struct NoteEntry
 
 typedef struct NoteSet
 {
-	slock_t lock;					  /* a leaf; any process may write the other fields under it */
-	int64 displaced_count;			  /* the largest stamp of a displaced SIZE_NOTE_COUNT */
-	int64 displaced_creation;		  /* the same for SIZE_NOTE_CREATED */
-	uint64 displaced_command_us;	  /* the latest time of a displaced SIZE_NOTE_MAINTAINED */
-	uint64 displaced_estimate_us;	  /* the same for SIZE_NOTE_ESTIMATE */
-	uint64 displaced_estimate_source; /* the largest source of such an estimate */
+	slock_t lock;			  /* a leaf; any process may write the other fields under it */
+	int64 displaced_count;	  /* the largest stamp of a displaced SIZE_NOTE_COUNT */
+	int64 displaced_creation; /* the same for SIZE_NOTE_CREATED */
 	NoteEntry entries[SET_ENTRIES];
 } NoteSet;
 
@@ -61,10 +57,7 @@ void size_notes_shmem_init(void *at, bool found)
 	memset(notes, 0, sizeof(Notes));
 	notes->run = GetCurrentTimestamp();
 	for (int i = 0; i < SET_COUNT; i++)
-	{
 		SpinLockInit(&notes->sets[i].lock);
-		notes->sets[i].displaced_command_us = monotonic_us(); /* by the restart */
-	}
 }
 
 int64 size_notes_run(void)
@@ -156,13 +149,6 @@ static void record_displacement(NoteSet *set, const NoteEntry *entry)
 		set->displaced_count = Max(set->displaced_count, entry->note.stamp);
 	else if (entry->key.kind == SIZE_NOTE_CREATED)
 		set->displaced_creation = Max(set->displaced_creation, entry->note.stamp);
-	else if (entry->key.kind == SIZE_NOTE_MAINTAINED)
-		set->displaced_command_us = Max(set->displaced_command_us, entry->note.time_us);
-	else if (entry->key.kind == SIZE_NOTE_ESTIMATE)
-	{
-		set->displaced_estimate_us = Max(set->displaced_estimate_us, entry->note.time_us);
-		set->displaced_estimate_source = Max(set->displaced_estimate_source, entry->key.source);
-	}
 }
 
 static void store_note(SizeNoteKey key, SizeNote note, bool merges)
@@ -202,16 +188,6 @@ SizeNote size_notes_get(SizeNoteKey key)
 	return note;
 }
 
-bool size_notes_lost_estimate(SizeNoteKey key, uint64 since_us)
-{
-	NoteSet *set = lock_set(&key);
-	bool is_lost =
-		set->displaced_estimate_us > since_us && set->displaced_estimate_source >= key.source;
-
-	SpinLockRelease(&set->lock);
-	return is_lost;
-}
-
 void size_notes_remove(SizeNoteKey key, SizeNote note)
 {
 	NoteSet *set = lock_set(&key);
@@ -242,20 +218,6 @@ List *size_notes_unmarked_roles(void)
 
 /* ---- commands ---- */
 
-void size_notes_put_relpages(Oid relid, bool is_by_client)
-{
-	FormData_pg_class form;
-	uint64 table;
-
-	if (!nodedb_pg_class(relid, &form) ||
-		(!nodedb_relid_is_distributed(relid) && form.relkind != RELKIND_MATVIEW))
-		return;
-	table = size_notes_table_key(relid);
-	size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_RELPAGES}, (BlockNumber) form.relpages, 0);
-	if (is_by_client)
-		size_notes_put((SizeNoteKey){table, 0, SIZE_NOTE_MAINTAINED}, 0, 0);
-}
-
 /* A replayed command has its origin's start time, so all nodes note the same stamp. */
 void size_notes_put_creation(Oid type)
 {
@@ -285,7 +247,6 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 					 .needs_connection = true};
 	NdBuf *request = mailbox_begin();
 	NdReader reply;
-	uint64 age_us;
 
 	nd_buf_u64(request, key.table);
 	nd_buf_u32(request, key.role);
@@ -296,32 +257,21 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 	report->displaced_epoch = (int64) nd_read_u64(&reply);
 	report->pages = nd_read_u64(&reply);
 	report->count_id = nd_read_u64(&reply);
-	age_us = nd_read_u64(&reply);
-	report->maintained_us = age_us == NEVER ? PG_INT64_MIN : (int64) (monotonic_us() - age_us);
-	report->forgotten_us = (int64) (monotonic_us() - nd_read_u64(&reply));
 	return true;
 }
 
 CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
-	SizeNoteKey command_key = {.kind = SIZE_NOTE_MAINTAINED};
 	SizeNote count;
-	SizeNote command;
 	NoteSet *set;
 	int64 displaced_epoch;
-	uint64 forgotten_us;
 
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
 	key.table = nd_read_u64(&call->body);
 	key.role = nd_read_u32(&call->body);
 	key.source = nd_read_u64(&call->body);
-	command_key.table = key.table;
-	command = size_notes_get(command_key);
-	set = lock_set(&command_key);
-	forgotten_us = set->displaced_command_us;
-	SpinLockRelease(&set->lock);
 	count = size_notes_get(key); /* first, because it may be displaced meanwhile */
 	set = lock_set(&key);
 	displaced_epoch = set->displaced_count;
@@ -334,7 +284,5 @@ CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 	nd_buf_u64(reply, (uint64) displaced_epoch);
 	nd_buf_u64(reply, count.value);
 	nd_buf_u64(reply, count.time_us);
-	nd_buf_u64(reply, command.time_us != 0 ? monotonic_us() - command.time_us : NEVER);
-	nd_buf_u64(reply, monotonic_us() - forgotten_us);
 	return CALL_OK;
 }

@@ -5,11 +5,9 @@
  * Invariants:
  * 1. The notes are in shared memory of a fixed size. A new note displaces a recent one only of its
  *    own role if it can, so that monitoring many tables rarely displaces the notes of other roles.
- * 2. A note is never lost silently. A reply names the server's run, the latest epoch
- *    (session/page_marks.h) from which a count may have been displaced, and the time before which
- *    a command may have been forgotten.
+ * 2. A note is never lost silently. A reply names the server's run, and the latest epoch
+ *    (session/page_marks.h) from which a count may have been displaced.
  * 3. Tables and roles have the same keys on all nodes.
- * 4. Times are from this node's monotonic clock, so other nodes are told ages.
  */
 #ifndef NODEDB_SIZE_NOTES_H
 #define NODEDB_SIZE_NOTES_H
@@ -20,10 +18,7 @@
 
 typedef enum SizeNoteKind
 {
-	SIZE_NOTE_COUNT,	/* a role has got a table's size or relpages; the value is in pages */
-	SIZE_NOTE_ESTIMATE, /* the same for relpages alone; the stamp is minus the time of its update */
-	SIZE_NOTE_RELPAGES, /* ANALYZE or VACUUM has set a table's relpages to the value */
-	SIZE_NOTE_MAINTAINED, /* a client of this node has run that command */
+	SIZE_NOTE_COUNT,	  /* a role has got a table's size or relpages; the value is in pages */
 	SIZE_NOTE_CREATED,	  /* the stamp is the origin's time, and the value the local XID */
 	SIZE_NOTE_SUFFICIENT, /* a node's count has covered this copy; the value is its time_us */
 	SIZE_NOTE_UNMARKED	  /* since the time in the value, a role lacks a mark for the stamp */
@@ -41,7 +36,7 @@ typedef struct SizeNoteKey
 typedef struct SizeNote
 {
 	uint64 value;
-	int64 stamp;	/* an epoch, unless the kind says otherwise */
+	int64 stamp;	/* an epoch */
 	uint64 time_us; /* of the latest change, or 0 if there is no note */
 } SizeNote;
 
@@ -52,8 +47,6 @@ typedef struct SizeReport
 	int64 displaced_epoch; /* invariant 2, or 0 */
 	uint64 pages;		   /* the role's smallest count */
 	uint64 count_id;	   /* changes with each count, and is 0 if there is none */
-	int64 maintained_us;   /* SIZE_NOTE_MAINTAINED was no later than this, or PG_INT64_MIN */
-	int64 forgotten_us;	   /* such a note from before this time may be lost */
 } SizeReport;
 
 extern Size size_notes_shmem_size(void);
@@ -70,15 +63,11 @@ extern void size_notes_put(SizeNoteKey key, uint64 value, int64 stamp);
 /* Like size_notes_put(), but keep an earlier value that is smaller and a stamp that is larger. */
 extern void size_notes_merge(SizeNoteKey key, uint64 value, int64 stamp);
 extern SizeNote size_notes_get(SizeNoteKey key);
-/* Whether a SIZE_NOTE_ESTIMATE with this key may have been displaced, and be newer than a time. */
-extern bool size_notes_lost_estimate(SizeNoteKey key, uint64 since_us);
 /* Remove the note, unless it has changed since the caller got it. */
 extern void size_notes_remove(SizeNoteKey key, SizeNote note);
 /* The keys of the roles that have a SIZE_NOTE_UNMARKED in this database, as a list of OIDs. */
 extern List *size_notes_unmarked_roles(void);
 
-/* Note the table's relpages, which a client's command or its repetition has just set. */
-extern void size_notes_put_relpages(Oid relid, bool is_by_client);
 /* Note that a command is creating this type, which may be a table's row type. */
 extern void size_notes_put_creation(Oid type);
 /* The latest possible stamp of the table's SIZE_NOTE_CREATED in this run, even if it is displaced. */
