@@ -233,6 +233,44 @@ def advisory_locks_pass_on_from_a_hung_log_disk(c):
     check_advisory_locks(c, lambda: hung_log_thread(c))
 
 
+def check_try_locks(c, fault):
+    await_service(c)
+    c.lead(1, 1)
+    with contextlib.ExitStack() as stack:
+        holder, xact_holder, sharer, late = (
+            stack.enter_context(Session(c, SICK)) for _ in range(4))
+        healthy = stack.enter_context(Session(c, 1))
+        holder.execute("SELECT pg_advisory_lock(11)")
+        xact_holder.execute("BEGIN; SELECT pg_advisory_xact_lock(0, 12)")
+        sharer.execute("SELECT pg_advisory_lock_shared(13)")
+        healthy.execute("SELECT pg_advisory_lock(14)")
+        late.execute("SET statement_timeout = '5s'; SET nodedb.read_consistency = local")
+        equal(c.value(2, "SELECT pg_try_advisory_xact_lock(13)"), "f")
+        with load(c), fault():
+            poll("the node not to be ready", lambda: reason(c, SICK), SECONDS)
+            equal(c.value(2, "SELECT pg_try_advisory_xact_lock_shared(13)"), "t")
+            for key in ("11", "0, 12"):
+                poll("lock " + key, lambda k=key: c.value(
+                    2, "SELECT pg_try_advisory_xact_lock(%s)" % k) == "t", SECONDS)
+            equal(c.value(2, "SELECT pg_try_advisory_xact_lock(14)"), "f")
+            fails("57P03", late.execute, "SELECT pg_try_advisory_lock(15)")
+        await_service(c)
+        fails("40001", holder.execute, "SELECT 1")
+        fails("40001", xact_holder.execute, "COMMIT")
+        for session in (sharer, healthy):
+            session.execute("SELECT pg_advisory_unlock_all()")
+
+
+@long_test
+def advisory_try_locks_pass_on_from_a_stopped_applier(c):
+    check_try_locks(c, lambda: paused(c, SICK, "applier"))
+
+
+@long_test
+def advisory_try_locks_pass_on_from_a_hung_log_disk(c):
+    check_try_locks(c, lambda: hung_log_thread(c))
+
+
 @long_test
 def slow_disks_of_most_nodes_make_no_node_unready(c):
     await_service(c)

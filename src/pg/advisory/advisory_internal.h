@@ -23,8 +23,11 @@ extern bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token);
 
 /* lock_sessions_key() in the current database. */
 extern uint64 cluster_lock_key(EntryKey lock);
-/* Wait while this node is sick. Raises 57P03 after nodedb.commit_timeout or lock_timeout. */
-extern void cluster_await_recovery(void);
+/*
+ * Wait while this node is sick. Raises 57P03 after nodedb.commit_timeout or lock_timeout, or at once
+ * without `wait`.
+ */
+extern void cluster_await_recovery(bool wait);
 extern void cluster_raise_sick(void);
 
 typedef enum Release

@@ -100,7 +100,7 @@ void cluster_raise_sick(void)
 					errhint("Use another node. See nodedb.status() for the cause.")));
 }
 
-void cluster_await_recovery(void)
+void cluster_await_recovery(bool wait)
 {
 	int limit_ms =
 		LockTimeout > 0 ? Min(LockTimeout, nodedb_commit_timeout) : nodedb_commit_timeout;
@@ -110,7 +110,7 @@ void cluster_await_recovery(void)
 	{
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
-		if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), limit_ms))
+		if (!wait || TimestampDifferenceExceeds(began, GetCurrentTimestamp(), limit_ms))
 			cluster_raise_sick();
 		latch_wait(SICK_POLL_MS, PG_WAIT_EXTENSION);
 	}

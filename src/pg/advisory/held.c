@@ -184,7 +184,7 @@ static bool acquire_interruptibly(EntryKey lock, bool of_session, bool wait)
 	if (!registered)
 		before_shmem_exit(end_acquisition_at_exit, (Datum) 0);
 	registered = true;
-	cluster_await_recovery();
+	cluster_await_recovery(wait);
 	lock_sessions_begin_acquisition(cluster_lock_key(lock));
 	PG_TRY();
 	{

@@ -6,6 +6,8 @@
 
 #include "locks/shared.h"
 
+#include "core/wire/entry.h"
+
 extern Locks *lock_service; /* NULL until the node runs */
 
 /* ---- lock_host.c ---- */
@@ -47,5 +49,9 @@ extern bool lock_yield_is_on(void);
 extern void lock_yield_to_waiters(void);
 /* The same for advisory locks, which needs the waits that have no edge too. */
 extern void lock_yield_advisory_locks(const LockGraph *graph);
+/* The log has refused this request because of `blocker`. Only try-locks are of interest. */
+extern void lock_yield_note_refusal(const EntryHeader *request, TxnId blocker);
+/* Adds the recently refused try-locks to the waits that the guard has collected. */
+extern void lock_yield_add_refusals(void);
 
 #endif

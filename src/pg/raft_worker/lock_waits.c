@@ -115,6 +115,7 @@ static void finish_collection(void)
 {
 	pg_read_barrier();
 	collecting = false;
+	lock_yield_add_refusals();
 	add_advisory_edges();
 	for (NdGroupId group = 1; group < raft_worker_groups(); group++)
 		add_reservation_edges(group);

@@ -32,6 +32,8 @@
 #define COMMIT_GRACE_MS 1000 /* terminating a commit leaves its outcome unknown */
 #define EARLIER_WAIT_MS                                                                            \
 	5000 /* a wait that is this much older than the sickness has another cause */
+#define REFUSAL_MS (2 * COMMIT_GRACE_MS) /* how long a refused try-lock counts as a wait */
+#define REFUSALS_MAX 256
 #define KICK_DETAIL "Its node is not ready, and another node waited for its lock."
 
 static uint64 sick_since_ms; /* 0: the node keeps its locks */
@@ -198,4 +200,65 @@ void lock_yield_advisory_locks(const LockGraph *graph)
 				find_blocking_session(slot, wait, &session))
 				terminate_holder(slot, session, wait);
 	}
+}
+
+/* ---- refused try-locks, on the healthy nodes ---- */
+
+/*
+ * A session that polls with pg_try_advisory_lock() never waits. So if an unhealthy node causes the
+ * refusal, this node reports a wait in the session's place. That wait has no process and no edges,
+ * so neither the deadlock detector nor nodedb.locks uses it.
+ */
+typedef struct Refusal
+{
+	uint64 at_ms; /* 0: never used */
+	uint64 key;
+	uint8 mode;
+} Refusal;
+
+static Refusal refusals[REFUSALS_MAX];
+
+static bool is_recent(const Refusal *refusal, uint64 now_ms)
+{
+	return refusal->at_ms != 0 && now_ms < refusal->at_ms + REFUSAL_MS;
+}
+
+/* If there is no room, a later attempt is recorded. */
+void lock_yield_note_refusal(const EntryHeader *request, TxnId blocker)
+{
+	NdNodeId self = nodedb_shared->self;
+	Refusal *unused = NULL;
+	Refusal refusal;
+	EntryKey lock;
+
+	if (request->kind != ENTRY_RESERVE || request->n_locks == 0 || blocker.node == self ||
+		is_healthy_peer(blocker.node) ||
+		(request->txn.node != self && !is_healthy_peer(request->txn.node)))
+		return;
+	lock = entry_lock(request, 0);
+	refusal = (Refusal){serving_clock_ms(), lock_sessions_key(request->database, lock),
+						(lock.mode & LOCK_EXCLUSIVE) != 0 ? KEY_REL_EXCLUSIVE : KEY_REL_SHARE};
+	for (Refusal *other = refusals; other < refusals + REFUSALS_MAX; other++)
+		if (!is_recent(other, refusal.at_ms))
+			unused = other;
+		else if (other->key == refusal.key && other->mode == refusal.mode)
+			return;
+	if (unused != NULL)
+		*unused = refusal;
+}
+
+void lock_yield_add_refusals(void)
+{
+	uint64 now_ms = serving_clock_ms();
+
+	for (uint32 i = 0; i < REFUSALS_MAX; i++)
+		if (is_recent(&refusals[i], now_ms) &&
+			lock_shared->wait_count < lengthof(lock_shared->waits))
+			lock_shared->waits[lock_shared->wait_count++] =
+				(LockWait){.pid = PG_UINT32_MAX - i, /* a graph keeps one wait per process */
+						   .id = refusals[i].at_ms,
+						   .age_ms = (uint32) (now_ms - refusals[i].at_ms),
+						   .kind = LOCK_WAIT_ADVISORY,
+						   .mode = refusals[i].mode,
+						   .key = refusals[i].key};
 }

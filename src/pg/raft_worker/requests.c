@@ -755,6 +755,8 @@ requests_deliver(void *ctx, const NodeDelivery *d)
 		}
 		if (d->verdict.kind == VERDICT_ABORT_RESERVED || d->verdict.kind == VERDICT_QUEUED)
 			orphans_suspect(d->group, d->verdict.by_txn);
+		if (d->verdict.kind == VERDICT_ABORT_RESERVED)
+			lock_yield_note_refusal(&d->header, d->verdict.by_txn);
 		if (kind == ENTRY_MARKER || kind == ENTRY_OUTCOME)
 		{
 			if (d->local)
