@@ -6,6 +6,7 @@
 #include "state/member/witness.h"
 
 #include "state/member/adoption_state.h"
+#include "state/member/damage.h"
 #include "state/member/membership.h"
 #include "placement.h"
 
@@ -84,6 +85,7 @@ check_applying(void)
 		(state == MEMBER_NONE && adoption_has_left() && adoption_phase() == ADOPTION_LEAVING))
 		return;
 	witness_refuse();
+	damage_refuse_if_discarded();
 	if (state == MEMBER_NONE && !membership_is_restored())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

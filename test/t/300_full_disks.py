@@ -127,6 +127,11 @@ def drop_frees_one_full_disk_behind_a_backlog(c):
         await_status(c, 3, "HAS DISCARDED ITS TABLES")
         stopped(c, 3, "copy-files")
         expect_no_reads(c, 3)
+        equal("QUARANTINED" in local(c, 3, "SELECT nodedb.status()").split("\nnodes")[0], False)
+        for statement in ("TABLE kept", "INSERT INTO kept VALUES (3)"):
+            with c.connect(3, consistency="local") as session:
+                session.execute("SET nodedb.read_consistency = strong")
+                fails("57P03", session.execute, statement)
         stop_copies_at(c, "copy-all")
         c.kill(3)
         c.start(3)

@@ -50,7 +50,7 @@ static bool diagnose_discarded(Diagnosis *t)
 
 static bool diagnose_quarantined(Diagnosis *t)
 {
-	if (member_state() != MEMBER_QUARANTINED)
+	if (member_state() != MEMBER_QUARANTINED || damage_tables_are_discarded())
 		return false;
 	t->state = psprintf("QUARANTINED (%s)", member_state_reason());
 	t->clients =

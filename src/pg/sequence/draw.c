@@ -10,6 +10,7 @@
 #include "sequence_internal.h"
 
 #include "shmem.h"
+#include "state/member/damage.h"
 #include "util/function_calls.h"
 
 #include "commands/sequence.h"
@@ -68,6 +69,7 @@ check_writable(const char *what)
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("this node is starting: its replicated log is not ready yet"),
 				 errhint("Try again in a moment.")));
+	damage_refuse_if_discarded();
 	if (state != MEMBER_RUNNING)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -163,6 +163,7 @@ check_member(void)
 	if (state == MEMBER_RUNNING)
 		return;
 	witness_refuse();
+	damage_refuse_if_discarded();
 	if (state == MEMBER_NONE && membership_is_restored())
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
