@@ -184,7 +184,7 @@ static void reset_nodes(void)
 static void start_node(unsigned i)
 {
 	TestNode   *n = &nodes[i];
-	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n, NULL, NULL};
+	TransportCallbacks callbacks = {on_frame, on_up, on_down, on_refused, on_request, on_answer, on_log, n, NULL, NULL, NULL};
 	char		error[256] = "";
 
 	if (transport_tcp_create(&n->config, &callbacks, &n->t, error, sizeof error) != ND_OK)
