@@ -64,9 +64,9 @@ COMMENT ON TABLE ctid_marks IS
 REVOKE ALL ON ctid_marks FROM PUBLIC;
 
 -- src/pg/session/page_marks.h
-CREATE TABLE page_marks (role_key int, node_id int, run bigint, timeline int NOT NULL,
-						 epoch bigint NOT NULL, PRIMARY KEY (role_key, node_id, run)) USING nodedb;
-COMMENT ON TABLE page_marks IS 'The nodes on which each role has read page counts (internal).';
+CREATE TABLE page_marks (node_id int, run bigint, timeline int NOT NULL,
+						 epoch bigint NOT NULL, PRIMARY KEY (node_id, run)) USING nodedb;
+COMMENT ON TABLE page_marks IS 'The nodes on which clients have read page counts (internal).';
 CREATE TABLE page_resets (table_key bigint PRIMARY KEY, epoch bigint NOT NULL,
 						  row_type oid NOT NULL, reset_at timestamptz NOT NULL) USING nodedb;
 COMMENT ON TABLE page_resets IS 'The latest call of reset_ctids() for each table (internal).';

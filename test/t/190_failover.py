@@ -372,6 +372,7 @@ def batches_of_pages_stay_on_one_node(c):
 
 SIZE = "SELECT pg_relation_size('paged') / 8192"
 RELPAGES = "SELECT relpages FROM pg_class WHERE relname = 'paged'"
+UNTRACKED = "SET LOCAL nodedb.track_page_counts = off;"
 RESET = "SELECT nodedb.reset_ctids('paged')"
 BATCH = "SELECT id FROM paged WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
 
@@ -404,7 +405,7 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
         tid = session.value("SELECT ctid FROM paged WHERE id = 1")
         equal(session.value(f"SELECT id FROM paged WHERE ctid = '{tid}'"), "1")
         c.execute(3, RESET)
-        c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
+        c.execute(1, UNTRACKED + SIZE)
         for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
             pages = session.value(own)
             equal(count_by_pages(session, pages), 40)
@@ -429,6 +430,8 @@ def a_list_of_the_tuple_ids_of_a_page_is_a_batch(c):
             fails("55000", session.execute, find + f"= ANY ({parameter})", array)
         for tid in page[:2]:
             session.execute(find + "= $1", tid)
+        # A loop over single tuple IDs reaches the end of a page.
+        fails("55000", session.execute, find + "= $1", "(0,9)")
         session.execute("BEGIN")
         own = session.value("SELECT array_agg(ctid) FROM paged")
         equal(len(session.execute(find + "= ANY ($1)", own)), 40)
@@ -457,20 +460,36 @@ def no_later_size_replaces_a_smaller_one(c):
                     " ROLLBACK")
         equal(int(far.value(SIZE)) > int(session.value(SIZE)), True)
         fails("55000", count_by_pages, session, pages)
-        create_uneven_table(c)
-        far.execute(f"SET SESSION AUTHORIZATION pg_read_all_data; {SIZE}")
-        session.execute("SET ROLE pg_read_all_data")
-        fails("55000", session.execute, BATCH % (0, 1))
 
 
 @test
-def a_role_that_has_not_measured_answers_for_all_roles(c):
+def a_size_counts_for_all_roles_unless_it_is_untracked(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
-    check_refused(c, "another role read")
     c.execute(2, SIZE)
+    c.execute(1, UNTRACKED + SIZE + ";" + RELPAGES)
     check_accepted(c)
+    c.execute(1, f"SET LOCAL SESSION AUTHORIZATION pg_monitor; {SIZE}")
+    check_refused(c, "on node 1, which gave")
+
+
+@test
+def a_size_of_a_remote_table_does_not_cover_a_replica_that_arrives(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(HERE, RELPAGES)
+    replicas.move(c, 2, 1, HERE)
+    try:
+        c.execute(HERE, SIZE)
+        error = fails("55000", c.execute, HERE, BATCH % (0, 1))
+        equal(f"on node {HERE}, which gave" in error.detail, True, error.detail)
+        c.execute(HERE, RESET)
+        with c.connect(HERE) as session:
+            pages = session.value(SIZE)
+            session.execute("INSERT INTO paged SELECT -id, pad FROM paged")
+            equal(count_by_pages(session, pages) >= 40, True)
+    finally:
+        replicas.move(c, 2, HERE, 1)
 
 
 @test
@@ -540,11 +559,8 @@ def relpages_waits_for_the_rows_of_earlier_commits(c):
 
 
 def count_as_pinned_tool(c):
+    pages = c.value(2, SIZE)
     with c.connect(2) as session:
-        session.execute("SET SESSION AUTHORIZATION pg_read_all_data")
-        pages = session.value(SIZE)
-    with c.connect(2) as session:
-        session.execute("SET SESSION AUTHORIZATION pg_read_all_data")
         return count_by_pages(session, pages)
 
 
@@ -559,10 +575,7 @@ def a_size_from_a_failed_node_is_refused(c):
         c.kill(1)
         try:
             fails("55000", running.execute, BATCH % (1, 2))
-            error = fails("55000", c.execute, 2,
-                          "SET LOCAL SESSION AUTHORIZATION pg_read_all_data;" + BATCH % (0, 1))
-            equal("another role has read" in error.detail, True, error.detail)
-            equal(count_as_pinned_tool(c), 40)
+            check_refused(c, "Node 1 does not answer")
         finally:
             c.start(1)
     c.wait_caught_up()
@@ -595,7 +608,8 @@ def only_a_reset_voids_the_sizes_of_a_failed_node(c):
     equal(count_as_pinned_tool(c), 40)
     c.restart(2)
     c.wait_caught_up()
-    check_accepted(c)
+    check_refused(c, "Node 2 no longer knows")  # it may have measured another replica
+    c.execute(2, RESET)
     equal(count_as_pinned_tool(c), 40)
     # The mark from before the reset does not cover this count.
     c.execute(1, SIZE)
@@ -606,7 +620,7 @@ def only_a_reset_voids_the_sizes_of_a_failed_node(c):
 
 
 @test
-def a_role_is_marked_once_and_also_later(c):
+def a_node_is_marked_once_and_also_later(c):
     prepare(c)
     create_uneven_table(c)
     marks = "SELECT string_agg(epoch::text, ' ' ORDER BY epoch) FROM nodedb.page_marks"
@@ -617,7 +631,7 @@ def a_role_is_marked_once_and_also_later(c):
     with c.connect(1) as blocker:
         blocker.execute("BEGIN; LOCK nodedb.page_marks IN SHARE MODE")
         error = fails("57P03", c.execute, 1, "SET LOCAL nodedb.commit_timeout = 1000;" + SIZE)
-        equal("read_consistency" in error.hint, True, error.hint)
+        equal("track_page_counts" in error.hint, True, error.hint)
         c.execute(1, SIZE, consistency="local")
         equal(c.value(2, marks), before)
         check_refused(c, "on node 1, which gave")
@@ -654,22 +668,6 @@ def a_lagging_node_applies_a_reset_before_it_gives_a_count(c):
 
 
 @test
-def a_renamed_role_keeps_its_sizes(c):
-    prepare(c)
-    create_uneven_table(c)
-    c.execute(1, "CREATE ROLE first_name IN ROLE pg_read_all_data")
-    c.execute(1, f"SET LOCAL SESSION AUTHORIZATION first_name; {SIZE}")
-    c.execute(1, "ALTER ROLE first_name RENAME TO second_name; CREATE ROLE first_name")
-    c.wait_caught_up()
-    error = fails("55000", c.execute, 2,
-                  "SET LOCAL SESSION AUTHORIZATION second_name;" + BATCH % (0, 1))
-    equal("your role read" in error.detail, True, error.detail)
-    c.execute(2, SIZE)
-    check_accepted(c)
-    c.execute(1, "DROP ROLE first_name, second_name")
-
-
-@test
 def a_renamed_table_without_a_shared_type_needs_a_reset(c):
     def run_locally(command):
         for node in 1, 2:
@@ -702,14 +700,14 @@ def a_mark_from_a_slow_clock_covers_an_earlier_table(c):
 def a_pinned_reader_of_relpages_survives_restarts(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(1, "CREATE ROLE pinned IN ROLE pg_read_all_data")
+    c.execute(1, "SELECT nodedb.place_table('paged', 1)")
     c.execute(1, "VACUUM paged")
-    c.execute(2, f"SET LOCAL SESSION AUTHORIZATION pinned; {RELPAGES}")
+    c.execute(2, RESET)  # a restarted node 2 no longer knows that the table is new
+    c.execute(2, RELPAGES)
     for node in 1, 2:
         c.restart(node)
         c.wait_caught_up()
         with c.connect(2) as session:
-            session.execute("SET SESSION AUTHORIZATION pinned")
             equal(count_by_pages(session, session.value(RELPAGES)), 40)
 
 
@@ -739,14 +737,16 @@ def a_displaced_size_is_refused(c):
     prepare(c)
     create_uneven_table(c)
     c.execute(1, SIZE)
-    # Each pair of a role and a table takes a note. A role displaces its own notes first.
+    # Each table takes new notes after each reset.
     c.execute(1, "CREATE SCHEMA flood")
     c.execute(1, "".join(f"CREATE TABLE flood.t{i} ();" for i in range(150)))
-    c.execute(1, "".join(f"CREATE ROLE flood{i};" for i in range(150)))
     with c.connect(1) as session:
-        for i in range(150):
-            session.execute(f"SET SESSION AUTHORIZATION flood{i}; SELECT pg_relation_size(oid)"
-                            " FROM pg_class WHERE relnamespace = 'flood'::regnamespace")
+        flood = "FROM pg_class WHERE relnamespace = 'flood'::regnamespace"
+        session.execute("SELECT nodedb.reset_ctids(oid) " + flood)
+        for _ in range(75):
+            session.execute("UPDATE nodedb.page_resets SET epoch = epoch + 1"
+                            f" WHERE row_type IN (SELECT reltype {flood})")
+            session.execute("SELECT pg_relation_size(oid) " + flood)
     check_refused(c, "Node 1 no longer knows")
     c.execute(2, RESET)
     check_accepted(c)

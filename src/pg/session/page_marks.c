@@ -33,8 +33,7 @@
 /* The first column of each table is the key that it is searched by. */
 enum
 {
-	MARK_ROLE_KEY = 1,
-	MARK_NODE_ID,
+	MARK_NODE_ID = 1,
 	MARK_RUN,
 	MARK_TIMELINE,
 	MARK_EPOCH,
@@ -109,8 +108,7 @@ static void read_mark(TupleTableSlot *row, void *marks)
 {
 	PageMark *mark = palloc(sizeof(PageMark));
 
-	*mark = (PageMark){.role = DatumGetUInt32(read_column(row, MARK_ROLE_KEY)),
-					   .node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
+	*mark = (PageMark){.node = DatumGetUInt32(read_column(row, MARK_NODE_ID)),
 					   .run = DatumGetInt64(read_column(row, MARK_RUN)),
 					   .timeline = DatumGetUInt32(read_column(row, MARK_TIMELINE)),
 					   .epoch = DatumGetInt64(read_column(row, MARK_EPOCH)),
@@ -126,19 +124,19 @@ List *page_marks_list(void)
 	return marks;
 }
 
-static bool has_own_mark(uint32 role, int64 epoch)
+static bool has_own_mark(int64 epoch)
 {
 	List *marks = NIL;
 	const ListCell *cell;
 	bool is_found = false;
 
-	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) role), read_mark, &marks);
+	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) nodedb_shared->self), read_mark,
+			   &marks);
 	foreach (cell, marks)
 	{
 		const PageMark *mark = lfirst(cell);
 
-		is_found |= mark->node == nodedb_shared->self && mark->run == size_notes_run() &&
-					mark->epoch >= epoch;
+		is_found |= mark->run == size_notes_run() && mark->epoch >= epoch;
 	}
 	list_free_deep(marks);
 	return is_found;
@@ -146,19 +144,19 @@ static bool has_own_mark(uint32 role, int64 epoch)
 
 /* ---- marking (invariant 2) ---- */
 
-static SizeNoteKey request_key(uint32 role)
+static SizeNoteKey request_key(void)
 {
-	return (SizeNoteKey){MyDatabaseId, role, SIZE_NOTE_UNMARKED};
+	return (SizeNoteKey){MyDatabaseId, SIZE_NOTE_UNMARKED};
 }
 
-/* Returns the role's open request, whose time is 0 if there is none or the mark has been written. */
-static SizeNote review_request(uint32 role)
+/* Returns the open request, whose time is 0 if there is none or the mark has been written. */
+static SizeNote review_request(void)
 {
-	SizeNote request = size_notes_get(request_key(role));
+	SizeNote request = size_notes_get(request_key());
 
-	if (request.time_us == 0 || !has_own_mark(role, request.stamp))
+	if (request.time_us == 0 || !has_own_mark(request.stamp))
 		return request;
-	size_notes_remove(request_key(role), request);
+	size_notes_remove(request_key(), request);
 	return (SizeNote){0};
 }
 
@@ -194,84 +192,70 @@ void page_marks_await_group(uint32 group)
 	statement = GetCurrentStatementStartTimestamp();
 }
 
-static void await_mark(uint32 role, int64 epoch)
+static void await_mark(int64 epoch)
 {
 	uint64 end_us = monotonic_us() + (uint64) nodedb_commit_timeout * 1000;
 
-	while (!has_own_mark(role, epoch))
+	while (!has_own_mark(epoch))
 	{
 		if (monotonic_us() >= end_us)
 			ereport(ERROR,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("could not record within %d ms that your role reads table sizes on "
+					 errmsg("could not record within %d ms that a client reads table sizes on "
 							"this node",
 							nodedb_commit_timeout),
 					 errdetail("Other nodes need that record to check loops over page ranges."),
-					 errhint("Wait, use another node, or set nodedb.read_consistency to \"local\" "
+					 errhint("Wait, use another node, or turn nodedb.track_page_counts off "
 							 "if the size is not the bound of such a loop.")));
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
 }
 
-void page_marks_require(uint32 role, int64 epoch)
+void page_marks_require(int64 epoch)
 {
 	SizeNote request;
 
-	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
-		has_own_mark(role, epoch) || !OidIsValid(find_table("page_marks")))
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING || has_own_mark(epoch) ||
+		!OidIsValid(find_table("page_marks")))
 		return;
-	size_notes_merge(request_key(role), monotonic_us(), epoch);
+	size_notes_merge(request_key(), monotonic_us(), epoch);
 	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (is_strong_read())
-		await_mark(role, epoch);
-	/* The time runs from the first request, so a node that cannot write delays a role only once. */
-	while ((request = review_request(role)).time_us != 0 && can_commit() &&
+		await_mark(epoch);
+	/* The time runs from the first request, so a node that cannot write delays reads only once. */
+	while ((request = review_request()).time_us != 0 && can_commit() &&
 		   monotonic_us() < request.value + WAIT_US)
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 }
 
-static void write_mark(uint32 role, int64 epoch)
+static void write_mark(void *unused)
 {
+	int64 epoch = size_notes_get(request_key()).stamp;
 	const Argument *mark =
-		ARGUMENTS(ARGUMENT_INT4((int32) role), ARGUMENT_INT4((int32) nodedb_shared->self),
-				  ARGUMENT_INT8(size_notes_run()), ARGUMENT_INT4((int32) GetWALInsertionTimeLine()),
+		ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self), ARGUMENT_INT8(size_notes_run()),
+				  ARGUMENT_INT4((int32) GetWALInsertionTimeLine()),
 				  ARGUMENT_INT8(Max(epoch, GetCurrentTimestamp())));
 
-	/* The epochs of a role and node increase even if the node's clock goes back. */
-	internal_run("INSERT INTO nodedb.page_marks SELECT $1, $2, $3, $4, greatest($5, max(epoch) + 1)"
-				 " FROM nodedb.page_marks WHERE (role_key, node_id) = ($1, $2)"
-				 " ON CONFLICT (role_key, node_id, run) DO UPDATE SET epoch = excluded.epoch",
+	disk_space_open_reserve();
+	/* A node's epochs increase even if its clock goes back. */
+	internal_run("INSERT INTO nodedb.page_marks SELECT $1, $2, $3, greatest($4, max(epoch) + 1)"
+				 " FROM nodedb.page_marks WHERE node_id = $1"
+				 " ON CONFLICT (node_id, run) DO UPDATE SET epoch = excluded.epoch",
 				 mark);
 	/* Of the runs that have ended, the one that covers most stands for all. */
 	internal_run("DELETE FROM nodedb.page_marks m USING nodedb.page_marks kept"
-				 " WHERE (m.role_key, m.node_id, kept.role_key, kept.node_id) = ($1, $2, $1, $2)"
-				 " AND $3 NOT IN (m.run, kept.run) AND m.timeline = kept.timeline"
-				 " AND m.epoch < kept.epoch",
+				 " WHERE (m.node_id, kept.node_id) = ($1, $1) AND $2 NOT IN (m.run, kept.run)"
+				 " AND m.timeline = kept.timeline AND m.epoch < kept.epoch",
 				 mark);
-}
-
-static void write_requested_marks(void *roles)
-{
-	const ListCell *cell;
-
-	disk_space_open_reserve();
-	foreach (cell, (List *) roles)
-		write_mark(lfirst_oid(cell), size_notes_get(request_key(lfirst_oid(cell))).stamp);
 }
 
 /* A request ends only when its mark is visible, because this transaction may still fail. */
 bool page_marks_write(void)
 {
-	List *roles = size_notes_unmarked_roles();
-	ListCell *cell;
-
-	foreach (cell, roles)
-		if (review_request(lfirst_oid(cell)).time_us == 0)
-			roles = foreach_delete_current(roles, cell);
-	if (roles == NIL || !OidIsValid(find_table("page_marks")))
+	if (review_request().time_us == 0 || !OidIsValid(find_table("page_marks")))
 		return true;
 	if (can_commit())
-		session_internal(write_requested_marks, roles);
+		session_internal(write_mark, NULL);
 	return false;
 }
 

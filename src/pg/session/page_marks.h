@@ -1,5 +1,5 @@
 /*
- * page_marks.h: records for the whole cluster on which nodes each role has got page counts.
+ * page_marks.h: records for the whole cluster on which nodes clients have got page counts.
  *
  * The counts themselves are only in their node's memory (state/replica/size_notes.h). A *mark*, which
  * is a row of nodedb.page_marks, tells the other nodes that it matters if that memory is lost.
@@ -8,8 +8,8 @@
  * epoch too, and *covers* the tables whose epoch is not later.
  *
  * Invariants:
- * 1. A node that gives a role a count has a mark for that role and its own run that covers the table.
- *    It writes one mark per role and run, and renews it only for a newer table or a newer reset.
+ * 1. A node that gives a count has a mark for its own run that covers the table. It writes one mark
+ *    per run, and renews it only for a newer table or a newer reset.
  * 2. The lease worker writes the mark, also if the disks are full, and retries until the run ends.
  *    A strong read fails unless the mark is committed. A weaker one waits only for a moment, and so
  *    does any read on a node that has stopped applying the log, because its repair may need sizes.
@@ -28,7 +28,6 @@
 
 typedef struct PageMark
 {
-	uint32 role;
 	uint32 node;
 	int64 run;		 /* size_notes_run() */
 	uint32 timeline; /* changes when nodedb rebuilds the node */
@@ -42,7 +41,7 @@ typedef struct PageReset
 	TransactionId xmin; /* of its row on this node */
 } PageReset;
 
-/* Tables and roles are given by their keys (size_notes.h). */
+/* Tables are given by their keys (size_notes.h). */
 
 extern PageReset page_marks_last_reset(uint64 table);
 /* All PageMarks, as far as this node has applied them. */
@@ -50,7 +49,7 @@ extern List *page_marks_list(void);
 /* If the read is strong, wait for a local group. Resets are in the default one (invariant 3). */
 extern void page_marks_await_group(uint32 group);
 /* Invariants 1 and 2. */
-extern void page_marks_require(uint32 role, int64 epoch);
+extern void page_marks_require(int64 epoch);
 /* A task of the lease worker. Returns false if work remains. */
 extern bool page_marks_write(void);
 /* Invariant 3, inside session_internal(). `row_type` is InvalidOid unless all nodes share it. */

@@ -436,7 +436,7 @@ void read_tids_started(QueryDesc *query)
 	if (use.tables != NIL && !brings_only_own_tids(&use, &flow, query->snapshot))
 	{
 		tid_marks_claim(use.tables);
-		if (flow.may_be_batch)
+		if (flow.may_be_batch || tid_pages_has_guess(use.tables, flow.known))
 			tid_pages_check(use.tables);
 	}
 	if (flow.shows)

@@ -11,7 +11,6 @@
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
-#include "util/catalog_scan.h"
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
@@ -20,7 +19,6 @@
 #include "access/relation.h"
 #include "access/transam.h"
 #include "access/xlog.h"
-#include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
@@ -33,26 +31,31 @@
 
 #define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
 #define UNMARKED_ANSWER_MS 1000
-#define ANY_ROLE 1 /* invariant 6; the keys of real roles are even */
+#define REMOTE_COPY 0
+#define FIXED_COPY 1
 
-/* What this node knows about the table and one role of a batch. */
+/* What this node knows about the table of a batch. */
 typedef struct Batch
 {
 	Oid relid;
 	BlockNumber pages;
-	SizeNoteKey key;   /* of the role's counts */
+	SizeNoteKey key;   /* of its counts */
 	SizeNote creation; /* the table's SIZE_NOTE_CREATED */
 	int64 epoch;
 	bool may_be_renamed; /* invariant 5 */
-	List *marks;		 /* the role's PageMarks that cover the table */
+	List *marks;		 /* the PageMarks that cover the table */
 } Batch;
 
-/* The roles that the session acts for. Returns their number. */
-static int find_roles(Oid roles[2])
+/* Tells apart the copies that this node measures over time. A replica that arrives gets a new file. */
+static uint32 identify_copy(Oid relid)
 {
-	roles[0] = GetSessionUserId();
-	roles[1] = GetOuterUserId();
-	return roles[0] == roles[1] ? 1 : 2;
+	FormData_pg_class form;
+
+	if (!nodedb_relid_is_distributed(relid) || placement_group(relid) == PLACEMENT_DEFAULT)
+		return FIXED_COPY;
+	if (replicas_group_is_remote(placement_group(relid)) || !nodedb_pg_class(relid, &form))
+		return REMOTE_COPY;
+	return form.relfilenode;
 }
 
 /* ---- what the client reads ---- */
@@ -66,23 +69,26 @@ static bool is_watched(Oid relid)
 void tid_pages_measured(Oid relid, uint64 pages)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
-	Oid roles[2];
 	int64 epoch;
 
-	if (!is_watched(relid) || (key.table = size_notes_table_key(relid)) == 0)
+	if (!nodedb_track_page_counts || !is_watched(relid) ||
+		(key.table = size_notes_table_key(relid)) == 0)
 		return;
 	page_marks_await_group(PLACEMENT_DEFAULT);
 	key.source = (uint64) page_marks_last_reset(key.table).epoch;
 	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
-	key.role = ANY_ROLE;
+	if (replicas_are_partial())
+	{
+		uint32 copy = identify_copy(relid);
+		bool has_count = size_notes_get(key).time_us != 0;
+		SizeNoteKey copies = {key.table, SIZE_NOTE_COPIES, key.source};
+
+		/* Without a note, the earlier counts are of an unknown copy. */
+		if (!has_count || size_notes_get(copies).time_us != 0)
+			size_notes_merge(copies, copy, copy);
+	}
 	size_notes_merge(key, pages, Max(epoch, size_notes_run()));
-	for (int i = find_roles(roles); i-- > 0;)
-		do
-		{
-			key.role = size_notes_role_key(roles[i]);
-			size_notes_merge(key, pages, Max(epoch, size_notes_run()));
-			page_marks_require(key.role, epoch);
-		} while (key.role != size_notes_role_key(roles[i])); /* renamed before it was marked */
+	page_marks_require(epoch);
 }
 
 static List *list_shards(Oid relid)
@@ -188,38 +194,6 @@ static bool may_be_renamed(Relation table, PageReset reset)
 		   is_older(since, find_xmin(NAMESPACEOID, RelationGetNamespace(table)));
 }
 
-/* Whether the role that has the mark's name now has been unchanged since the mark was written. */
-static bool has_same_role(const PageMark *mark)
-{
-	SysScanDesc scan = catalog_scan_all(AuthIdRelationId);
-	HeapTuple row;
-	bool is_found = false;
-
-	while (!is_found && (row = systable_getnext(scan)) != NULL)
-		is_found = is_older(HeapTupleHeaderGetRawXmin(row->t_data), mark->xmin) &&
-				   size_notes_role_key(((Form_pg_authid) GETSTRUCT(row))->oid) == mark->role;
-	catalog_scan_end(scan);
-	return is_found;
-}
-
-/* The role's key and those that it may have had, as a list of OIDs. */
-static List *list_role_keys(Oid role, const List *marks)
-{
-	List *keys = list_make1_oid(size_notes_role_key(role));
-	TransactionId changed = find_xmin(AUTHOID, role);
-	const ListCell *cell;
-
-	foreach (cell, marks)
-	{
-		const PageMark *mark = lfirst(cell);
-
-		if (!is_older(changed, mark->xmin) && !list_member_oid(keys, mark->role) &&
-			!has_same_role(mark))
-			keys = lappend_oid(keys, mark->role);
-	}
-	return keys;
-}
-
 /* ---- batches ---- */
 
 pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
@@ -232,14 +206,9 @@ pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
 					   "skip rows.",
 					   cause, batch->pages),
 			 errhint("As the table's owner, call nodedb.reset_ctids(%s). Then restart the loop "
-					 "with a bound from pg_relation_size() on this node, preferably as a role "
-					 "that uses no other node.",
+					 "with a bound from pg_relation_size() on this node. Turn "
+					 "nodedb.track_page_counts off for roles that only monitor sizes.",
 					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
-}
-
-static const char *name_reader(const Batch *batch)
-{
-	return batch->key.role == ANY_ROLE ? "another role" : "your role";
 }
 
 static bool is_marked(const Batch *batch, NdNodeId node)
@@ -271,8 +240,7 @@ static bool has_lost_counts(const Batch *batch, NdNodeId node, const SizeReport 
 /* Invariants 1 and 2. */
 static bool covers_copy(const Batch *batch, const SizeReport *report)
 {
-	SizeNoteKey key = {batch->key.table, batch->key.role, SIZE_NOTE_SUFFICIENT,
-					   (uint64) report->run};
+	SizeNoteKey key = {batch->key.table, SIZE_NOTE_SUFFICIENT, (uint64) report->run};
 
 	if (report->count_id == 0 || size_notes_get(key).value == report->count_id)
 		return true;
@@ -284,11 +252,44 @@ static bool covers_copy(const Batch *batch, const SizeReport *report)
 
 /* ---- the check ---- */
 
-static void check_own_mark(const Batch *batch, const PageMark *mark)
+static void check_none_is_lost(const Batch *batch, NdNodeId node, const SizeReport *report)
 {
-	if (mark->timeline != GetWALInsertionTimeLine())
-		refuse_batch(batch, psprintf("This node was rebuilt after %s had read sizes on it.",
-									 name_reader(batch)));
+	if (has_lost_counts(batch, node, report))
+		refuse_batch(batch,
+					 psprintf("Node %u no longer knows which sizes its clients have read.", node));
+}
+
+static void check_counts(const Batch *batch, NdNodeId node, const SizeReport *report)
+{
+	if (!covers_copy(batch, report))
+		refuse_batch(batch,
+					 psprintf("Earlier, a client read the table's size or pg_class.relpages "
+							  "on node %u, which gave " UINT64_FORMAT " pages for another copy.",
+							  node, report->pages));
+}
+
+static void check_own_node(const Batch *batch)
+{
+	NdNodeId self = nodedb_shared->self;
+	uint32 copy = identify_copy(batch->relid);
+	SizeReport report = size_notes_report(batch->key);
+	SizeNote copies =
+		size_notes_get((SizeNoteKey){batch->key.table, SIZE_NOTE_COPIES, batch->key.source});
+	const ListCell *cell;
+
+	foreach (cell, batch->marks)
+	{
+		const PageMark *mark = lfirst(cell);
+
+		if (mark->node == self && mark->timeline != GetWALInsertionTimeLine())
+			refuse_batch(batch, "This node was rebuilt after a client had read sizes on it.");
+	}
+	if (!replicas_are_partial() || (copy == FIXED_COPY && copies.time_us == 0))
+		return;
+	if (copy != FIXED_COPY)
+		check_none_is_lost(batch, self, &report);
+	if (copies.time_us == 0 || copies.value != copy || copies.stamp != copy)
+		check_counts(batch, self, &report);
 }
 
 static void check_other_node(const Batch *batch, NdNodeId node)
@@ -297,24 +298,18 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 	SizeReport report;
 
 	if (must_answer && batch->may_be_renamed)
-		refuse_batch(batch,
-					 psprintf("The table may have had another name when %s read sizes on node %u.",
-							  name_reader(batch), node));
-	if (!size_notes_ask(node, batch->key, must_answer ? MARKED_ANSWER_MS : UNMARKED_ANSWER_MS,
-						&report))
+		refuse_batch(batch, psprintf("The table may have had another name when a client read sizes "
+									 "on node %u.",
+									 node));
+	if (size_notes_ask(node, batch->key, must_answer ? MARKED_ANSWER_MS : UNMARKED_ANSWER_MS,
+					   &report))
 	{
-		if (must_answer)
-			refuse_batch(batch, psprintf("Node %u does not answer, and %s has read sizes there.",
-										 node, name_reader(batch)));
-		return;
+		check_none_is_lost(batch, node, &report);
+		check_counts(batch, node, &report);
 	}
-	if (has_lost_counts(batch, node, &report))
-		refuse_batch(batch, psprintf("Node %u no longer knows which sizes %s has read.", node,
-									 name_reader(batch)));
-	if (!covers_copy(batch, &report))
-		refuse_batch(batch, psprintf("Earlier, %s read the table's size or pg_class.relpages on "
-									 "node %u, which gave " UINT64_FORMAT " pages.",
-									 name_reader(batch), node, report.pages));
+	else if (must_answer)
+		refuse_batch(batch,
+					 psprintf("Node %u does not answer, and a client has read sizes there.", node));
 }
 
 static List *list_responding_members(void)
@@ -331,28 +326,6 @@ static List *list_responding_members(void)
 	return nodes;
 }
 
-static void check_role(Batch batch, uint32 role, const List *marks)
-{
-	List *nodes = list_responding_members();
-	const ListCell *cell;
-
-	batch.key.role = role;
-	foreach (cell, marks)
-	{
-		PageMark *mark = lfirst(cell);
-
-		if (mark->role != role && role != ANY_ROLE)
-			continue;
-		if (mark->node == nodedb_shared->self)
-			check_own_mark(&batch, mark);
-		batch.marks = lappend(batch.marks, mark);
-		nodes = list_append_unique_int(nodes, (int) mark->node);
-	}
-	foreach (cell, nodes)
-		if ((NdNodeId) lfirst_int(cell) != nodedb_shared->self)
-			check_other_node(&batch, (NdNodeId) lfirst_int(cell));
-}
-
 static Batch describe_batch(Oid relid)
 {
 	Batch batch = {relid, .key = {size_notes_table_key(relid), .kind = SIZE_NOTE_COUNT}};
@@ -363,7 +336,7 @@ static Batch describe_batch(Oid relid)
 	batch.may_be_renamed = may_be_renamed(table, reset);
 	relation_close(table, NoLock);
 	batch.key.source = (uint64) reset.epoch;
-	batch.creation = size_notes_get((SizeNoteKey){batch.key.table, 0, SIZE_NOTE_CREATED});
+	batch.creation = size_notes_get((SizeNoteKey){batch.key.table, SIZE_NOTE_CREATED});
 	batch.epoch = reset.epoch != 0 ? reset.epoch : batch.creation.stamp;
 	return batch;
 }
@@ -386,39 +359,64 @@ static List *list_covering_marks(const Batch *batch)
 	return marks;
 }
 
-static bool has_measured_here(const Batch *batch, const List *roles)
+static void check_table(Oid relid)
 {
-	SizeNoteKey key = batch->key;
+	Batch batch = describe_batch(relid);
+	List *nodes = list_responding_members();
 	const ListCell *cell;
 
-	foreach (cell, roles)
-	{
-		key.role = lfirst_oid(cell);
-		if (size_notes_get(key).time_us != 0)
-			return true;
-	}
-	return false;
+	batch.marks = list_covering_marks(&batch);
+	check_own_node(&batch);
+	foreach (cell, batch.marks)
+		nodes = list_append_unique_int(nodes, (int) ((const PageMark *) lfirst(cell))->node);
+	foreach (cell, nodes)
+		if ((NdNodeId) lfirst_int(cell) != nodedb_shared->self)
+			check_other_node(&batch, (NdNodeId) lfirst_int(cell));
 }
 
 void tid_pages_check(const List *relids)
 {
 	const ListCell *cell;
-	Oid roles[2];
 
 	if (MyBackendType != B_BACKEND || !cluster_runs_0_7() || !tid_marks_are_kept())
 		return;
 	foreach (cell, relids)
-	{
-		Batch batch = describe_batch(lfirst_oid(cell));
-		List *marks = list_covering_marks(&batch);
-		List *keys = NIL;
-		const ListCell *key;
+		check_table(lfirst_oid(cell));
+}
 
-		for (int i = find_roles(roles); i-- > 0;)
-			keys = list_concat_unique_oid(keys, list_role_keys(roles[i], marks));
-		if (!has_measured_here(&batch, keys))
-			keys = lappend_oid(keys, ANY_ROLE);
-		foreach (key, keys)
-			check_role(batch, lfirst_oid(key), marks);
+/* ---- single tuple IDs ---- */
+
+static bool has_item(Oid relid, const ItemPointerData *tid)
+{
+	Relation table = relation_open(relid, NoLock);
+	BlockNumber block = ItemPointerGetBlockNumberNoCheck(tid);
+	bool is_found = false;
+
+	if (block < RelationGetNumberOfBlocks(table))
+	{
+		Buffer buffer = ReadBuffer(table, block);
+
+		LockBuffer(buffer, BUFFER_LOCK_SHARE);
+		is_found = tid->ip_posid <= PageGetMaxOffsetNumber(BufferGetPage(buffer));
+		UnlockReleaseBuffer(buffer);
 	}
+	relation_close(table, NoLock);
+	return is_found;
+}
+
+bool tid_pages_has_guess(const List *relids, const List *tids)
+{
+	const ListCell *tid;
+	const ListCell *table;
+
+	foreach (tid, tids)
+	{
+		bool is_found = false;
+
+		foreach (table, relids)
+			is_found = is_found || has_item(lfirst_oid(table), lfirst(tid));
+		if (!is_found)
+			return true;
+	}
+	return false;
 }

@@ -2,24 +2,23 @@
  * tid_pages.h: refuses a batch by page range if its loop may end before this node's last page.
  *
  * A client can read a table's page count on one node and run all batches on another, whose copy has
- * more pages. A batch does not say where its bound is from, so every count that its role has got
- * since the table's creation or last nodedb.reset_ctids() may be that bound. Each node notes the
- * counts that it gives out (state/replica/size_notes.h), and the batch's node asks for them.
+ * more pages. A batch does not say where its bound is from, and clients can pass numbers to each
+ * other. So every count that any client has got since the table's creation or last
+ * nodedb.reset_ctids() may be that bound, unless its session has turned nodedb.track_page_counts off.
+ * Each node notes the counts that it gives out (state/replica/size_notes.h), and the batch's node asks
+ * for them.
  *
  * Invariants:
- * 1. The smallest count that another node has given the role must cover this copy. A session acts
- *    for its session user and for the role that it has set.
+ * 1. The smallest count of every other copy must cover this copy. That includes the counts that this
+ *    node gave while the table was remote, or while it stored an earlier replica.
  * 2. Counts that once covered this copy stay sufficient until their node gives another, because
  *    later pages have only row versions that a loop on one server would miss too.
- * 3. A node on which the role has a mark (page_marks.h) must answer, and must have lost no count.
- *    Other nodes are asked only while they respond, in case they could not write their mark yet.
+ * 3. A node that has a mark (page_marks.h) must answer, and must have lost no count. Other nodes are
+ *    asked only while they respond, in case they could not write their mark yet.
  * 4. ANALYZE and VACUUM reach other nodes late or never, so a client never gets a relpages below this
  *    copy's size. A remote table has at least one page, so that a loop runs a batch to be checked.
- * 5. Roles, and tables that are older than the cluster, are known by their names. A role answers for
- *    every name that it may have had. Such a table needs a reset if its name may have changed and
- *    the role has a mark on another node.
- * 6. If this node has no count for the session's roles, the bound may be from another role. The
- *    session then answers for the counts and marks of all roles.
+ * 5. A table that is older than the cluster is known by its name. It needs a reset if its name may
+ *    have changed and another node has a mark.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
@@ -34,6 +33,11 @@ extern void tid_pages_measured(Oid relid, uint64 pages);
 extern void tid_pages_estimated(Oid relid, uint64 pages);
 /* The relpages that the client should get instead of the stored one. It locks no user table. */
 extern int32 tid_pages_correct_relpages(Oid relid, int32 stored);
+/*
+ * Whether one of the ItemPointers names no item in any of the tables. A client that tries all tuple
+ * IDs of a page, one in each statement, does not know where the page ends, and so reaches such a one.
+ */
+extern bool tid_pages_has_guess(const List *relids, const List *tids);
 /* Raise 55000 unless the invariants hold. Call it after tid_marks_claim() for the same tables. */
 extern void tid_pages_check(const List *relids);
 

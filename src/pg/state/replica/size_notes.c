@@ -16,8 +16,7 @@
 
 #define SET_COUNT 512
 #define SET_ENTRIES 16
-#define RECENT_US ((uint64) USECS_PER_DAY)
-#define REQUEST_BYTES 20
+#define REQUEST_BYTES 16
 #define REPLY_BYTES 32
 
 typedef struct NoteEntry
@@ -93,13 +92,6 @@ uint64 size_notes_table_key(Oid relid)
 	return name != NULL ? hash_name(name, databases_current_id()) : 0;
 }
 
-uint32 size_notes_role_key(Oid role)
-{
-	const char *name = GetUserNameFromId(role, true);
-
-	return name != NULL ? (uint32) hash_name(name, 0) << 1 : 0;
-}
-
 /* ---- notes ---- */
 
 static NoteSet *lock_set(const SizeNoteKey *key)
@@ -119,10 +111,9 @@ static NoteEntry *find_entry(NoteSet *set, const SizeNoteKey *key)
 }
 
 /* Invariant 1. A missing mark stays noted, unless the set has nothing else. */
-static NoteEntry *choose_entry(NoteSet *set, uint32 role, uint64 now_us)
+static NoteEntry *choose_entry(NoteSet *set)
 {
 	NoteEntry *oldest = NULL;
-	NoteEntry *oldest_of_role = NULL;
 
 	for (NoteEntry *entry = set->entries; entry < set->entries + SET_ENTRIES; entry++)
 	{
@@ -132,14 +123,8 @@ static NoteEntry *choose_entry(NoteSet *set, uint32 role, uint64 now_us)
 			continue;
 		if (oldest == NULL || entry->note.time_us < oldest->note.time_us)
 			oldest = entry;
-		if (entry->key.role == role &&
-			(oldest_of_role == NULL || entry->note.time_us < oldest_of_role->note.time_us))
-			oldest_of_role = entry;
 	}
-	if (oldest == NULL)
-		return set->entries;
-	return oldest_of_role == NULL || oldest->note.time_us + RECENT_US < now_us ? oldest
-																			   : oldest_of_role;
+	return oldest != NULL ? oldest : set->entries;
 }
 
 /* Invariant 2. */
@@ -158,7 +143,7 @@ static void store_note(SizeNoteKey key, SizeNote note, bool merges)
 
 	if (entry == NULL)
 	{
-		entry = choose_entry(set, key.role, note.time_us);
+		entry = choose_entry(set);
 		record_displacement(set, entry);
 	}
 	else if (merges)
@@ -198,37 +183,19 @@ void size_notes_remove(SizeNoteKey key, SizeNote note)
 	SpinLockRelease(&set->lock);
 }
 
-List *size_notes_unmarked_roles(void)
-{
-	List *roles = NIL;
-
-	for (NoteSet *set = notes->sets; set < notes->sets + SET_COUNT; set++)
-	{
-		NoteEntry entries[SET_ENTRIES];
-
-		SpinLockAcquire(&set->lock);
-		memcpy(entries, set->entries, sizeof(entries));
-		SpinLockRelease(&set->lock);
-		for (int i = 0; i < SET_ENTRIES; i++)
-			if (entries[i].key.kind == SIZE_NOTE_UNMARKED && entries[i].key.table == MyDatabaseId)
-				roles = lappend_oid(roles, entries[i].key.role);
-	}
-	return roles;
-}
-
 /* ---- commands ---- */
 
 /* A replayed command has its origin's start time, so all nodes note the same stamp. */
 void size_notes_put_creation(Oid type)
 {
 	if (type_key(type) != 0)
-		size_notes_put((SizeNoteKey){type_key(type), 0, SIZE_NOTE_CREATED}, GetTopTransactionId(),
+		size_notes_put((SizeNoteKey){type_key(type), SIZE_NOTE_CREATED}, GetTopTransactionId(),
 					   GetCurrentStatementStartTimestamp());
 }
 
 int64 size_notes_latest_creation(uint64 table)
 {
-	SizeNoteKey key = {table, 0, SIZE_NOTE_CREATED};
+	SizeNoteKey key = {table, SIZE_NOTE_CREATED};
 	NoteSet *set = lock_set(&key);
 	const NoteEntry *entry = find_entry(set, &key);
 	int64 stamp = entry != NULL ? entry->note.stamp : set->displaced_creation;
@@ -237,7 +204,21 @@ int64 size_notes_latest_creation(uint64 table)
 	return stamp;
 }
 
-/* ---- CALL_SIZE_NOTES ---- */
+/* ---- reports and CALL_SIZE_NOTES ---- */
+
+SizeReport size_notes_report(SizeNoteKey key)
+{
+	SizeNote count = size_notes_get(key); /* first, because it may be displaced meanwhile */
+	NoteSet *set = lock_set(&key);
+	int64 displaced_epoch = set->displaced_count;
+
+	SpinLockRelease(&set->lock);
+	/* Without a reset or the creation's note, the table's counts had no reliable epoch. */
+	if (displaced_epoch != 0 && key.source == 0 &&
+		size_notes_get((SizeNoteKey){key.table, SIZE_NOTE_CREATED}).time_us == 0)
+		displaced_epoch = PG_INT64_MAX;
+	return (SizeReport){notes->run, displaced_epoch, count.value, count.time_us};
+}
 
 bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeReport *report)
 {
@@ -249,7 +230,6 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 	NdReader reply;
 
 	nd_buf_u64(request, key.table);
-	nd_buf_u32(request, key.role);
 	nd_buf_u64(request, key.source);
 	if (mailbox_call(call, false, &reply) != NULL || nd_reader_left(&reply) != REPLY_BYTES)
 		return false;
@@ -263,26 +243,16 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
-	SizeNote count;
-	NoteSet *set;
-	int64 displaced_epoch;
+	SizeReport report;
 
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
 	key.table = nd_read_u64(&call->body);
-	key.role = nd_read_u32(&call->body);
 	key.source = nd_read_u64(&call->body);
-	count = size_notes_get(key); /* first, because it may be displaced meanwhile */
-	set = lock_set(&key);
-	displaced_epoch = set->displaced_count;
-	SpinLockRelease(&set->lock);
-	/* Without a reset or the creation's note, the table's counts had no reliable epoch. */
-	if (displaced_epoch != 0 && key.source == 0 &&
-		size_notes_get((SizeNoteKey){key.table, 0, SIZE_NOTE_CREATED}).time_us == 0)
-		displaced_epoch = PG_INT64_MAX;
-	nd_buf_u64(reply, (uint64) notes->run);
-	nd_buf_u64(reply, (uint64) displaced_epoch);
-	nd_buf_u64(reply, count.value);
-	nd_buf_u64(reply, count.time_us);
+	report = size_notes_report(key);
+	nd_buf_u64(reply, (uint64) report.run);
+	nd_buf_u64(reply, (uint64) report.displaced_epoch);
+	nd_buf_u64(reply, report.pages);
+	nd_buf_u64(reply, report.count_id);
 	return CALL_OK;
 }
