@@ -54,6 +54,22 @@ COMMENT ON TABLE index_builds IS
 	'The progress of CREATE INDEX CONCURRENTLY on each node, plus an internal row with node_id 0. '
 	'You see only the tables that you have privileges on, unless you are a member of pg_monitor.';
 
+-- ---- work that runs on one node at a time (src/pg/state/member/runner.h) ----
+
+CREATE TABLE runner_terms (work text COLLATE "C" PRIMARY KEY, node bigint NOT NULL,
+						   term bigint NOT NULL, since timestamptz NOT NULL) USING nodedb;
+COMMENT ON TABLE runner_terms IS 'The rows of nodedb.runners, with their terms (internal).';
+REVOKE ALL ON runner_terms FROM PUBLIC;
+CREATE VIEW runners AS
+	SELECT work, node_id, n.name AS node_name, since
+	FROM runner_terms LEFT JOIN nodes n ON node_id = node;
+COMMENT ON VIEW runners IS 'The node that runs each piece of this database''s once-only work.';
+COMMENT ON COLUMN runners.work IS 'The work, such as pg_cron';
+COMMENT ON COLUMN runners.node_id IS 'The node, or NULL';
+COMMENT ON COLUMN runners.node_name IS 'Its name';
+COMMENT ON COLUMN runners.since IS 'When it took over';
+GRANT SELECT ON runners TO pg_monitor;
+
 -- ---- ctids (src/pg/session/tid_marks.h) ----
 
 CREATE TABLE ctid_marks (row_type oid, table_name text COLLATE "C", node_id int, version bigint,

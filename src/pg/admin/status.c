@@ -16,6 +16,7 @@
 #include "state/commit/ledger.h"
 #include "state/member/health.h"
 #include "state/member/membership.h"
+#include "state/member/runner.h"
 #include "state/member/node_keys.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
@@ -263,6 +264,7 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	{
 		aside_list_show_status(&out);
 		type_oids_show_differences(&out);
+		runners_show_status(&out);
 	}
 	if (has_privs_of_role(GetUserId(), ROLE_PG_READ_ALL_SETTINGS))
 		diagnose_rejected_settings_show(&out);

@@ -87,7 +87,7 @@ static void delete_template_rows(void *arg)
 		"ledger",	  "slots",		  "slot_nodes",	  "idempotency_keys",
 		"page_marks", "index_builds", "shard_builds", "subscription_progress",
 		"comparison", "compared",	  "differences",  "repairs",
-		"votes",	  "vote_answers"};
+		"votes",	  "vote_answers", "runner_terms"};
 
 	for (int i = 0; i < lengthof(tables); i++)
 		if (OidIsValid(get_relname_relid(tables[i], nodedb_schema_oid())))
