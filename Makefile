@@ -236,4 +236,4 @@ clean-build:
 
 include test/tests.mk
 
--include $(shell find $(B) -path $(B)/apps -prune -o -type f -name '*.d' -print 2>/dev/null)
+-include $(shell find $(B) -path $(B)/apps -prune -o -path $(B)/containers -prune -o -type f -name '*.d' -print 2>/dev/null)

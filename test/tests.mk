@@ -3,7 +3,7 @@
 # The tests compile the core again in several flavors: build/san (sanitizers), build/mut (planted
 # bugs), build/exp (a small Raft core for test/explore), build/fuzz (clang) and build/cov (coverage).
 
-TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-assert test-long \
+TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-containers test-assert test-long \
 	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
 	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-scale bench-several bench-sick bench-core format lint
@@ -26,6 +26,7 @@ help-tests: help-build
 	@echo "make test-clients      client drivers with node failures; CLIENTS='jdbc node' selects some"
 	@echo "make test-apps         real applications through HAProxy; APPS='gitea redmine' selects some"
 	@echo "make test-packages     install the package, a clone and a tarball on fresh systems (needs root)"
+	@echo "make test-containers   build and run the container image, and check the Helm chart (needs root)"
 	@echo "make workload          random transactions with kills; SECONDS (60), SEED, GROUPS"
 	@echo "make history           check histories over eight data groups with faults; SECONDS (60), SEED"
 	@echo "make sim               simulate clusters for SIM_SECONDS (60); SEEDS=a..b, or SEED=n with a trace"
@@ -207,6 +208,10 @@ test-apps:
 # Install on fresh systems, as users do. Needs the network.
 test-packages:
 	@test/packages/run $(PACKAGES)
+
+test-containers:
+	@test/deps containers
+	@test/containers/run
 
 # Everything in `make test` and `make test-wide`, with the long tests and the long forms of the others, on every version.
 test-long:

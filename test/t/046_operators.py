@@ -159,7 +159,7 @@ def a_node_is_drained_in_good_order(c):
 
 @long_test
 def nodes_are_restarted_one_after_the_other(c):
-    drain, = shipped("kubernetes/statefulset.yaml")
+    drain, = shipped("helm/templates/statefulset.yaml")
     equal(shipped("systemd/nodedb.conf"), [drain])
     for node in c:
         status, output = script(c, node, *drain)

@@ -73,7 +73,8 @@ def only_the_worker_loads_the_library(c):
 @test
 def load_balancers_get_an_answer_to_each_method(c):
     endpoints.enable(c)
-    probes = re.findall(r"httpGet: \{path: (/\w+)", read(CONTRIB, "kubernetes/statefulset.yaml"))
+    probes = re.findall(r"httpGet: \{path: (/\w+)",
+                        read(CONTRIB, "helm/templates/statefulset.yaml"))
     equal(set(probes), {"/live", "/ready"})
     for path in (*probes, "/metrics", "/ready?verbose=1"):
         for method in ("GET", "HEAD", "OPTIONS"):
