@@ -73,6 +73,7 @@ static UtilityHook *const outer_utility_rows[] = {
 static UtilityHook *const inner_utility_rows[] = {
 	drain_exit_utility,			/* ends a drained node's session before a new transaction */
 	restore_utility,			/* adapts or refuses the command before it is recorded */
+	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
 	ddl_utility,				/* reserves and records it, so the rest runs in log order */
 	database_utility,			/* replicates commands on databases */
 	trust_keys_utility,			/* keeps a replay from validating foreign keys */

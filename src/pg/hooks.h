@@ -74,6 +74,7 @@ extern UtilityHook read_deferred_utility;
 extern UtilityHook read_utility;
 extern UtilityHook remote_analyze_utility;
 extern UtilityHook restore_utility;
+extern UtilityHook index_references_utility;
 extern UtilityHook retry_utility;
 extern UtilityHook sequence_utility;
 extern UtilityHook settings_utility;

@@ -383,6 +383,31 @@ def a_repair_restores_exact_values(c):
 
 
 @test
+def a_stored_index_keeps_its_oid(c):
+    create(c, "indexed", "id int PRIMARY KEY, code int UNIQUE")
+    create(c, "todo", "indexes regclass[], done bool")
+    c.execute(1, "INSERT INTO todo VALUES ('{indexed_pkey}', false)")
+    everywhere(c, "SELECT count(*) FROM todo", "1")
+    for node, target in enumerate(("INDEX indexed_pkey", "TABLE indexed", "SCHEMA public"), 1):
+        fails("0A000", c.execute, node, "REINDEX (CONCURRENTLY) " + target)
+    with c.connect(1) as session:
+        session.execute("REINDEX INDEX CONCURRENTLY indexed_code_key")
+        session.execute("REINDEX TABLE indexed")
+        c.execute(1, "UPDATE todo SET done = true")
+    insert = "INSERT INTO todo VALUES ('{indexed_code_key}', true)"
+    with c.connect(1) as writer, Session(c, 1, "SET nodedb.maintenance_wait = 100") as rebuild:
+        writer.execute("BEGIN; INSERT INTO indexed VALUES (1)")
+        rebuild.start("REINDEX INDEX CONCURRENTLY indexed_code_key")
+        poll("the rebuild", lambda: c.value(1, "SELECT to_regclass('indexed_code_key_ccnew')"))
+        fails("55006", c.execute, 1, insert)
+        c.execute(2, insert)
+        equal(rebuild.end(), "57014")
+    everywhere(c, "SELECT string_agg(indexes::text, '' ORDER BY indexes::text) FROM todo"
+                  " WHERE done", "{indexed_code_key}{indexed_pkey}")
+    c.execute(1, "DROP TABLE todo, indexed")
+
+
+@test
 def values_that_cannot_travel_are_refused(c):
     c.execute(1, "CREATE TYPE tablerange AS RANGE (SUBTYPE = regclass)")
     create(c, "refs", "t regclass[], n regnamespace, span tablerange")

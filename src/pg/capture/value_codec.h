@@ -54,6 +54,7 @@ typedef struct ValueEncoder
 	ValueUse use;
 	StringInfoData out;
 	List *dangling_oids; /* the OIDs in reg* and aclitem values that name no object */
+	List *index_oids;	 /* those that name an index */
 	int depth;			 /* of the containers around the current value */
 } ValueEncoder;
 

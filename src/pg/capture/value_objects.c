@@ -18,6 +18,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_enum.h"
+#include "catalog/pg_index.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
@@ -27,6 +28,8 @@
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 /* What stands for an object that this node lacks, in a comparison. */
@@ -123,6 +126,39 @@ const char *value_objects_name(const NameCatalog *catalog, HeapTuple row, Oid *s
 	return NameStr(*DatumGetName(SysCacheGetAttr(cache, row, catalog->name_column, &is_null)));
 }
 
+/* ---- indexes ---- */
+
+LOCKTAG value_objects_index_lock(void)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, IndexRelationId, InvalidOid, 0);
+	return tag;
+}
+
+static bool is_user_index(const NameCatalog *catalog, Oid object)
+{
+	return catalog->relation == RelationRelationId && object >= FirstNormalObjectId &&
+		   get_rel_relkind(object) == RELKIND_INDEX;
+}
+
+/* A client must not wait, because REINDEX CONCURRENTLY would in turn wait for its snapshot. */
+static void exclude_reindex(Oid index, bool may_wait)
+{
+	LOCKTAG tag = value_objects_index_lock();
+	LockAcquireResult result = LockAcquire(&tag, RowExclusiveLock, false, !may_wait);
+
+	if (result == LOCKACQUIRE_NOT_AVAIL)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_IN_USE),
+			 errmsg("could not replicate a value that refers to index \"%s\"", get_rel_name(index)),
+			 errdetail("REINDEX CONCURRENTLY is changing the OIDs of indexes on this node."),
+			 errhint("Store the index's name as text, or retry after that command.")));
+	if (result == LOCKACQUIRE_OK)
+		AcceptInvalidationMessages();
+}
+
 /* ---- encoding ---- */
 
 static uint64 token_of(ValueUse use, const NameCatalog *catalog, Oid object)
@@ -201,8 +237,15 @@ static void put_name(ValueEncoder *encoder, const NameCatalog *catalog, Oid obje
 
 static void put_object(ValueEncoder *encoder, const NameCatalog *catalog, Oid object)
 {
-	HeapTuple row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
+	HeapTuple row;
 
+	if (is_user_index(catalog, object))
+	{
+		encoder->index_oids = lappend_oid(encoder->index_oids, object);
+		if (encoder->use == VALUE_FOR_ROW)
+			exclude_reindex(object, false);
+	}
+	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
 	if (!HeapTupleIsValid(row) || is_plain_number(encoder->use, catalog, object))
 		put_dangling(encoder, catalog, object);
 	else
@@ -281,6 +324,11 @@ static Oid get_named(ValueDecoder *decoder, const NameCatalog *catalog, int name
 
 	keys[1 + get_signature(decoder, catalog, &keys[1])] = ObjectIdGetDatum(schema);
 	object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
+	if (MyBackendType != B_BACKEND && is_user_index(catalog, object))
+	{
+		exclude_reindex(object, true);
+		object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
+	}
 	if (OidIsValid(object))
 	{
 		value_names_note_resolved(catalog, object, name, schema);

@@ -13,6 +13,8 @@
 
 #include "value_codec.h"
 
+#include "storage/lock.h"
+
 #include "access/htup.h"
 
 /* A system catalog whose rows a value can name. Its first column is the OID. */
@@ -36,6 +38,12 @@ extern const char *value_objects_name(const NameCatalog *catalog, HeapTuple row,
 /* `type` is the reg* type of the OID. */
 extern void value_objects_put(ValueEncoder *encoder, Oid type, Oid object);
 extern Oid value_objects_get(ValueDecoder *decoder, Oid type);
+
+/*
+ * A transaction that stores the OID of an index holds this lock in ROW EXCLUSIVE mode, and REINDEX
+ * CONCURRENTLY holds it in SHARE mode (ddl/index_references.h).
+ */
+extern LOCKTAG value_objects_index_lock(void);
 
 extern void value_objects_put_label(ValueEncoder *encoder, Oid label);
 /* Returns InvalidOid if the enum has no such label. */

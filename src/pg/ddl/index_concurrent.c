@@ -44,6 +44,7 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 #include "index_digest.h"
+#include "index_references.h"
 #include "index_unshared.h"
 #include "row_access.h"
 #include "session_settings.h"
@@ -1312,7 +1313,9 @@ static void rebuild_index(const Build *b)
 
 	digest_next_build(index->rd_index != NULL && index_values_call_user_code(index));
 	relation_close(index, AccessShareLock);
+	index_references_lock(stmt);
 	ExecReindex(make_parsestate(NULL), stmt, true);
+	index_references_unlock();
 }
 
 static void build_here(const Build *b)

@@ -110,30 +110,36 @@ static bool owns_database(void)
 														  ObjectIdGetDatum(MyDatabaseId)));
 }
 
-/* The role that rebuilds the index, or InvalidOid if the command does not include it. */
-static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
+bool index_maintenance_includes(const ReindexStmt *stmt, Oid index)
 {
-	Oid table = IndexGetRelation(index, true);
-	FormData_pg_class form;
-
-	if (!nodedb_pg_class(table, &form) || !get_index_isvalid(index) || index_is_unshared(index))
-		return InvalidOid;
 	switch (stmt->kind)
 	{
 		case REINDEX_OBJECT_INDEX:
-			return names_relation(stmt, index) ? GetUserId() : InvalidOid;
+			return names_relation(stmt, index);
 		case REINDEX_OBJECT_TABLE:
-			return names_relation(stmt, table) ? GetUserId() : InvalidOid;
+			return names_relation(stmt, IndexGetRelation(index, true));
 		case REINDEX_OBJECT_SCHEMA:
-			return get_namespace_oid(stmt->name, true) == form.relnamespace &&
-						   object_ownercheck(NamespaceRelationId, form.relnamespace, GetUserId())
-					   ? form.relowner
-					   : InvalidOid;
-		case REINDEX_OBJECT_DATABASE:
-			return owns_database() ? form.relowner : InvalidOid;
+			return get_namespace_oid(stmt->name, true) == get_rel_namespace(index);
 		default:
-			return InvalidOid;
+			return stmt->kind == REINDEX_OBJECT_DATABASE;
 	}
+}
+
+/* The role that rebuilds the index, or InvalidOid if the command does not include it. */
+static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
+{
+	FormData_pg_class form;
+
+	if (!nodedb_pg_class(IndexGetRelation(index, true), &form) || !get_index_isvalid(index) ||
+		index_is_unshared(index) || !index_maintenance_includes(stmt, index))
+		return InvalidOid;
+	if (stmt->kind == REINDEX_OBJECT_SCHEMA)
+		return object_ownercheck(NamespaceRelationId, form.relnamespace, GetUserId())
+				   ? form.relowner
+				   : InvalidOid;
+	if (stmt->kind == REINDEX_OBJECT_DATABASE)
+		return owns_database() ? form.relowner : InvalidOid;
+	return GetUserId();
 }
 
 /* Returns false if the index has been dropped. */
@@ -170,7 +176,7 @@ static void conclude_rebuild(void *role)
 	ddl_adopting = InvalidOid;
 }
 
-static bool is_concurrent(const ReindexStmt *stmt)
+bool index_maintenance_is_concurrent(const ReindexStmt *stmt)
 {
 	bool result = false;
 	ListCell *cell;
@@ -221,7 +227,7 @@ static bool needs_comparison(Oid oid)
 
 static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 {
-	bool concurrently = is_concurrent(stmt);
+	bool concurrently = index_maintenance_is_concurrent(stmt);
 	Oid named = stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
 												   : InvalidOid;
 	Oid only = has_only_common_options(stmt) ? named : InvalidOid;

@@ -17,6 +17,9 @@
 extern bool index_maintenance_replicate(const Node *stmt, bool is_top_level);
 /* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
 extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
+extern bool index_maintenance_is_concurrent(const ReindexStmt *stmt);
+/* Whether the command names the index or something that contains it, regardless of privileges. */
+extern bool index_maintenance_includes(const ReindexStmt *stmt, Oid index);
 /* Runs a node-local REINDEX through `run`. */
 extern void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call));
 /* Commits the transaction of a command that is not in a transaction block, and begins another. */
