@@ -74,7 +74,7 @@ int			nodedb_compare_interval;
 int			nodedb_copy_rate;
 bool		nodedb_auto_rebuild;
 bool		nodedb_pushdown;
-bool		nodedb_track_page_counts;
+bool		nodedb_check_page_ranges;
 char	   *nodedb_http_listen;
 char	   *nodedb_advertise;
 int			nodedb_replace_after;
@@ -486,12 +486,11 @@ static const Setting settings[] = {
 	 "If the data is still older than nodedb.max_staleness after this time, the read fails. "
 	 "Lower the value so that clients get the error sooner and can try another node.",
 	 INT_VALUE(&nodedb_staleness_wait, 10000, 10, 3600000)},
-	{"nodedb.track_page_counts", PGC_USERSET, 0,
-	 "Treats each table size or relpages that the session reads as the possible bound of a loop "
-	 "over pages.",
-	 "Turn it off for a role that only monitors sizes, so that it causes no refusal of such loops "
-	 "on other nodes.",
-	 BOOL_VALUE(&nodedb_track_page_counts, true)},
+	{"nodedb.check_page_ranges", PGC_USERSET, 0,
+	 "Refuses a batch by page range whose bound may be a table size from another node.",
+	 "Turn it off for a role that only monitors sizes, or that reads a loop's bound and runs its "
+	 "batches on the same node.",
+	 BOOL_VALUE(&nodedb_check_page_ranges, true)},
 
 	/* Schema changes and maintenance */
 	{"nodedb.scope", PGC_SUSET, 0,

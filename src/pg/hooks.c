@@ -159,6 +159,8 @@ static const CallWatcher call_watchers[] = {
 	{read_stable_wants_call, read_stable_wrap_call},
 	/* Refuses writes in an applier's calls. */
 	{replayed_code_wants_call, replayed_code_wrap_call},
+	/* Makes pg_relpages() agree with pg_relation_size(). */
+	{sizes_wants_call, sizes_wrap_call},
 	/* Keeps JIT-compiled code from bypassing the redirection of built-in functions. */
 	{redirect_wants_call, NULL},
 	/* Keeps nodedb's privileges from user code. */

@@ -250,6 +250,8 @@ extern CallFilter folding_wants_call;
 extern CallWrapper folding_wrap_call;
 extern CallFilter read_stable_wants_call;
 extern CallWrapper read_stable_wrap_call;
+extern CallFilter sizes_wants_call;
+extern CallWrapper sizes_wrap_call;
 extern CallFilter redirect_wants_call;
 extern CallFilter replayed_code_wants_call;
 extern CallWrapper replayed_code_wrap_call;

@@ -372,7 +372,7 @@ def batches_of_pages_stay_on_one_node(c):
 
 SIZE = "SELECT pg_relation_size('paged') / 8192"
 RELPAGES = "SELECT relpages FROM pg_class WHERE relname = 'paged'"
-UNTRACKED = "SET LOCAL nodedb.track_page_counts = off;"
+UNTRACKED = "SET LOCAL nodedb.check_page_ranges = off;"
 RESET = "SELECT nodedb.reset_ctids('paged')"
 BATCH = "SELECT id FROM paged WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
 
@@ -399,7 +399,10 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
     with c.connect(2) as session:
         pages = c.value(1, SIZE)
         fails("55000", count_by_pages, session, pages)
+        session.execute("CREATE TEMP TABLE guessed AS"
+                        " SELECT format('(0,%s)', i)::tid FROM generate_series(1, 291) i")
         for batch in ("ctid BETWEEN '(0,1)' AND '(0,200)'", "(ctid::text::point)[0] = 0",
+                      "NOT ctid >= '(1,0)'", "ctid IN (TABLE guessed)",
                       "ctid IN (SELECT format('(0,%s)', i)::tid FROM generate_series(1, 9) i)"):
             fails("55000", session.execute, "SELECT FROM paged WHERE " + batch)
         tid = session.value("SELECT ctid FROM paged WHERE id = 1")
@@ -501,6 +504,62 @@ def a_sufficient_size_from_another_node_outlasts_growth(c):
         equal(count_by_pages(session, pages), 40)
         session.execute("INSERT INTO paged SELECT -id, pad FROM paged, generate_series(1, 3)")
         count_by_pages(session, pages)
+
+
+@test
+def an_update_refuses_a_larger_size_from_another_node(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(2, SIZE)
+    fails("55000", c.execute, 1, "UPDATE paged SET id = id + 1 WHERE ctid < '(1,0)'")
+
+
+@test
+def a_loop_that_has_its_own_bound_can_run(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, SIZE)
+    with c.connect(2) as session:
+        equal(len(session.execute(UNTRACKED + BATCH % (0, 99))), 40)
+        session.execute(f"DO $$BEGIN FOR page IN 1 .. ({SIZE}) LOOP UPDATE paged SET pad = 'done'"
+                        " WHERE ctid < format('(%s,0)', page)::tid; COMMIT; END LOOP; END$$")
+        equal(session.value("SELECT count(*) FROM paged WHERE pad = 'done'"), "40")
+        fails("55000", session.execute, BATCH % (0, 1))
+
+
+@test
+def pg_relpages_is_a_size(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, "CREATE EXTENSION pgstattuple")
+    pages = c.value(1, "SELECT pg_relpages('paged')")
+    check_refused(c, "on node 1, which gave")
+    equal(pages, c.value(1, SIZE))
+    equal(c.value(HERE, f"SELECT pg_relpages('paged'::regclass) = ({SIZE})"), "t")
+
+
+@test
+def a_function_in_a_parallel_worker_gets_no_page_range(c):
+    prepare(c)
+    create_uneven_table(c)
+    make(c, "SELECT nodedb.place_table('paged', 1)",
+         "CREATE FUNCTION batch() RETURNS bool PARALLEL SAFE LANGUAGE plpgsql AS"
+         f" $$BEGIN RETURN EXISTS ({BATCH % (0, 1)}); END$$")
+    force = ("SELECT set_config(name, 'on', true) FROM pg_settings"
+             " WHERE name IN ('force_parallel_mode', 'debug_parallel_query');")
+    equal(len(c.execute(1, force + BATCH % (0, 99))), 40)
+    c.execute(2, SIZE + "; SELECT ctid FROM paged")
+    fails(("0A000", "55000"), c.execute, 1, force + "SELECT batch()")
+
+
+@test
+def the_rows_per_page_survive_growth(c):
+    prepare(c)
+    create_uneven_table(c)
+    c.execute(1, "ANALYZE paged")
+    c.execute(1, "INSERT INTO paged SELECT p.* FROM paged p, generate_series(1, 9)")
+    equal(c.value(1, f"SELECT reltuples / relpages * ({SIZE}) FROM pg_class"
+                  " WHERE relname = 'paged'"), "400")
 
 
 @test
@@ -631,7 +690,7 @@ def a_node_is_marked_once_and_also_later(c):
     with c.connect(1) as blocker:
         blocker.execute("BEGIN; LOCK nodedb.page_marks IN SHARE MODE")
         error = fails("57P03", c.execute, 1, "SET LOCAL nodedb.commit_timeout = 1000;" + SIZE)
-        equal("track_page_counts" in error.hint, True, error.hint)
+        equal("check_page_ranges" in error.hint, True, error.hint)
         c.execute(1, SIZE, consistency="local")
         equal(c.value(2, marks), before)
         check_refused(c, "on node 1, which gave")

@@ -15,6 +15,7 @@
 
 #include "core/wire/entry.h"
 #include "ddl/gather.h"
+#include "hooks.h"
 #include "placement.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/sizes.h"
@@ -30,10 +31,13 @@
 #include "access/xact.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 extern Datum sizes_relation_size(PG_FUNCTION_ARGS);
 extern Datum sizes_table_size(PG_FUNCTION_ARGS);
@@ -246,4 +250,38 @@ Datum sizes_indexes_size(PG_FUNCTION_ARGS)
 Datum sizes_total_relation_size(PG_FUNCTION_ARGS)
 {
 	return answer_call(fcinfo, SIZE_IN_TOTAL, MAIN_FORKNUM);
+}
+
+/* The extension pgstattuple has another size function, pg_relpages(). */
+bool sizes_wants_call(Oid function)
+{
+	HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	const FormData_pg_proc *form;
+	bool is_wanted;
+
+	if (!HeapTupleIsValid(row))
+		return false;
+	form = (Form_pg_proc) GETSTRUCT(row);
+	is_wanted = form->prolang == ClanguageId && form->pronargs == 1 &&
+				strcmp(NameStr(form->proname), "pg_relpages") == 0;
+	ReleaseSysCache(row);
+	return is_wanted;
+}
+
+Datum sizes_wrap_call(WatchedCall *call)
+{
+	Datum result = function_calls_continue(call); /* this also checks the argument */
+	Datum relation;
+	Oid *types;
+	int count;
+
+	if (!sizes_wants_call(call->function) || !session_in_replicated_database())
+		return result;
+	(void) get_func_signature(call->function, &types, &count);
+	relation = call->fcinfo->args[0].value;
+	if (types[0] == TEXTOID)
+		relation = DirectFunctionCall1(text_regclass, relation);
+	return Int64GetDatum(
+		measure_relation(DatumGetObjectId(relation), (SizeQuestion){SIZE_OF_FORK, MAIN_FORKNUM}) /
+		BLCKSZ);
 }

@@ -205,7 +205,7 @@ static void await_mark(int64 epoch)
 							"this node",
 							nodedb_commit_timeout),
 					 errdetail("Other nodes need that record to check loops over page ranges."),
-					 errhint("Wait, use another node, or turn nodedb.track_page_counts off "
+					 errhint("Wait, use another node, or turn nodedb.check_page_ranges off "
 							 "if the size is not the bound of such a loop.")));
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}

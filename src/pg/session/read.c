@@ -663,7 +663,12 @@ read_executor_start(QueryDesc *query, const ExecutorCall *call)
 	bool		calls = start_after_wait(query, call);
 
 	if (IsParallelWorker() && session_in_replicated_database())
+	{
+		/* The session has checked the worker's own plan, but not the queries of its functions. */
+		if (query->dest->mydest != DestTupleQueue)
+			read_tids_started(query);
 		read_tids_watch_relpages(query);
+	}
 	if ((call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !concerned())
 		return;
 	/* The queries of a function in a parallel worker are not checked there. */

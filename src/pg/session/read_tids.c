@@ -29,6 +29,7 @@
 #include "util/hash_partitions.h"
 #include "util/rights.h"
 
+#include "access/parallel.h"
 #include "access/sysattr.h"
 #include "access/table.h"
 #include "access/tableam.h"
@@ -48,6 +49,8 @@
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
+
+#include <math.h>
 
 /* The replicated tables whose ctids a started plan uses. */
 typedef struct TidUse
@@ -212,26 +215,38 @@ static bool are_own_tids(const TidUse *use, const List *tids, bool is_from_table
 	return true;
 }
 
-/* Reads a column of a temporary table. */
-static bool has_only_own_tids(const TidUse *use, const Var *column, Snapshot snapshot)
+typedef bool TidTest(const TidUse *use, const List *tids);
+
+static bool has_foreign_tid(const TidUse *use, const List *tids)
+{
+	return !are_own_tids(use, tids, true);
+}
+
+static bool has_guessed_tid(const TidUse *use, const List *tids)
+{
+	return tid_pages_has_guess(use->tables, tids);
+}
+
+/* Whether the test is true for some value in a column of a temporary table. */
+static bool search_column(const TidUse *use, const Var *column, Snapshot snapshot, TidTest *test)
 {
 	Relation table = table_open((Oid) column->varno, NoLock);
 	TupleTableSlot *row = table_slot_create(table, NULL);
 	TableScanDesc scan = table_beginscan(table, snapshot, 0, NULL);
-	bool are_own = true;
+	bool is_found = false;
 
-	while (are_own && table_scan_getnextslot(scan, ForwardScanDirection, row))
+	while (!is_found && table_scan_getnextslot(scan, ForwardScanDirection, row))
 	{
 		NullableDatum value;
 
 		CHECK_FOR_INTERRUPTS();
 		value.value = slot_getattr(row, column->varattno, &value.isnull);
-		are_own = are_own_tids(use, tid_list_values(value, column->vartype), true);
+		is_found = test(use, tid_list_values(value, column->vartype));
 	}
 	table_endscan(scan);
 	ExecDropSingleTupleTableSlot(row);
 	table_close(table, NoLock);
-	return are_own;
+	return is_found;
 }
 
 static bool brings_only_own_tids(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
@@ -242,9 +257,21 @@ static bool brings_only_own_tids(const TidUse *use, const TidFlow *flow, Snapsho
 		!(are_own_tids(use, flow->known, false) || tid_seen_is_list(use->roots, flow->known)))
 		return false;
 	foreach (cell, flow->temporary_columns)
-		if (!has_only_own_tids(use, lfirst(cell), snapshot))
+		if (search_column(use, lfirst(cell), snapshot, has_foreign_tid))
 			return false;
 	return true;
+}
+
+static bool may_be_batch(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
+{
+	const ListCell *cell;
+
+	if (flow->may_be_batch || has_guessed_tid(use, flow->known))
+		return true;
+	foreach (cell, flow->temporary_columns)
+		if (search_column(use, lfirst(cell), snapshot, has_guessed_tid))
+			return true;
+	return false;
 }
 
 /* ---- pg_class.relpages (invariant 4) ---- */
@@ -270,12 +297,18 @@ static void correct_relpages(TupleTableSlot *class_row)
 	int32 stored = DatumGetInt32(slot_getattr(class_row, Anum_pg_class_relpages, &is_null));
 	int32 pages = tid_pages_correct_relpages(
 		DatumGetObjectId(slot_getattr(class_row, Anum_pg_class_oid, &is_null)), stored);
+	Form_pg_class form;
 
 	if (pages == stored)
 		return;
 	/* Materializing gives the slot a private copy of the row. */
-	((Form_pg_class) GETSTRUCT(ExecFetchSlotHeapTuple(class_row, true, NULL)))->relpages = pages;
+	form = (Form_pg_class) GETSTRUCT(ExecFetchSlotHeapTuple(class_row, true, NULL));
+	form->relpages = pages;
+	/* Clients estimate the number of rows from the rows per page, as the planner does. */
+	if (stored > 0 && form->reltuples > 0)
+		form->reltuples = (float4) rint((double) form->reltuples * pages / stored);
 	slot_getallattrs(class_row);
+	class_row->tts_values[Anum_pg_class_reltuples - 1] = Float4GetDatum(form->reltuples);
 	class_row->tts_values[Anum_pg_class_relpages - 1] = Int32GetDatum(pages);
 }
 
@@ -422,6 +455,22 @@ static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 	tid_seen_watch(query, use->roots, use->has_remote_table, flow->prints);
 }
 
+static bool may_update(const PlannedStmt *plan)
+{
+	return plan->commandType == CMD_UPDATE || plan->commandType == CMD_MERGE ||
+		   plan->hasModifyingCTE;
+}
+
+pg_noreturn static void refuse_parallel_worker(Oid relid)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot select rows of table \"%s\" by ctid in a parallel worker's function",
+					get_rel_name(relid)),
+			 errdetail("Only the session can check that the ctid comes from this node."),
+			 errhint("Declare the function PARALLEL RESTRICTED.")));
+}
+
 void read_tids_started(QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
@@ -435,11 +484,13 @@ void read_tids_started(QueryDesc *query)
 	check_shards(&use, plan, flow.is_safe_across_shards);
 	if (use.tables != NIL && !brings_only_own_tids(&use, &flow, query->snapshot))
 	{
+		if (IsParallelWorker())
+			refuse_parallel_worker(linitial_oid(use.tables));
 		tid_marks_claim(use.tables);
-		if (flow.may_be_batch || tid_pages_has_guess(use.tables, flow.known))
-			tid_pages_check(use.tables);
+		if (may_be_batch(&use, &flow, query->snapshot))
+			tid_pages_check(use.tables, may_update(plan));
 	}
-	if (flow.shows)
+	if (flow.shows && !IsParallelWorker())
 		watch_shown_tids(&use, &flow, query);
 }
 

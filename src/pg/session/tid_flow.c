@@ -499,6 +499,10 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	}
 	/* The client can generate them too. Unlike most lists of chosen rows, they start at a page. */
 	flow.may_be_batch |= has_offset(flow.known, 1) && has_offset(flow.known, 2);
+	/* Only a page bound has the offset 0, however the statement compares it. */
+	foreach (cell, flow.known)
+		flow.may_be_batch |= ((ItemPointer) lfirst(cell))->ip_posid == 0 &&
+							 ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)) > 0;
 	return flow;
 }
 

@@ -11,19 +11,21 @@
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
+#include "state/worker/workers.h"
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
 #include "access/htup_details.h"
-#include "access/parallel.h"
 #include "access/relation.h"
 #include "access/transam.h"
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
@@ -43,8 +45,13 @@ typedef struct Batch
 	SizeNote creation; /* the table's SIZE_NOTE_CREATED */
 	int64 epoch;
 	bool may_be_renamed; /* invariant 5 */
+	bool updates;		 /* invariant 6 */
 	List *marks;		 /* the PageMarks that cover the table */
 } Batch;
+
+/* The tables that the client's current statement has measured (invariant 7). */
+static TimestampTz measuring_statement;
+static List *measured_tables = NIL; /* in TopMemoryContext */
 
 /* Tells apart the copies that this node measures over time. A replica that arrives gets a new file. */
 static uint32 identify_copy(Oid relid)
@@ -62,8 +69,29 @@ static uint32 identify_copy(Oid relid)
 
 static bool is_watched(Oid relid)
 {
-	return relid >= FirstNormalObjectId && (MyBackendType == B_BACKEND || IsParallelWorker()) &&
+	return relid >= FirstNormalObjectId && worker_own_kind() == WORKER_NONE &&
 		   tid_marks_apply_to(relid) && get_rel_namespace(relid) != nodedb_schema_oid();
+}
+
+static List *list_measured_tables(void)
+{
+	if (measuring_statement != GetCurrentStatementStartTimestamp())
+	{
+		list_free(measured_tables);
+		measured_tables = NIL;
+		measuring_statement = GetCurrentStatementStartTimestamp();
+	}
+	return measured_tables;
+}
+
+static void note_measured_table(Oid relid)
+{
+	List *tables = list_measured_tables();
+	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+	if (tables == NIL || llast_oid(tables) != relid)
+		measured_tables = lappend_oid(tables, relid);
+	MemoryContextSwitchTo(caller);
 }
 
 void tid_pages_measured(Oid relid, uint64 pages)
@@ -71,7 +99,7 @@ void tid_pages_measured(Oid relid, uint64 pages)
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
 	int64 epoch;
 
-	if (!nodedb_track_page_counts || !is_watched(relid) ||
+	if (!nodedb_check_page_ranges || !is_watched(relid) ||
 		(key.table = size_notes_table_key(relid)) == 0)
 		return;
 	page_marks_await_group(PLACEMENT_DEFAULT);
@@ -89,6 +117,8 @@ void tid_pages_measured(Oid relid, uint64 pages)
 	}
 	size_notes_merge(key, pages, Max(epoch, size_notes_run()));
 	page_marks_require(epoch);
+	if (identify_copy(relid) != REMOTE_COPY)
+		note_measured_table(relid);
 }
 
 static List *list_shards(Oid relid)
@@ -198,17 +228,18 @@ static bool may_be_renamed(Relation table, PageReset reset)
 
 pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("a page range of table \"%s\" may come from another node",
-					get_rel_name(batch->relid)),
-			 errdetail("%s The table has %u pages on this node, and a loop that ends earlier would "
-					   "skip rows.",
-					   cause, batch->pages),
-			 errhint("As the table's owner, call nodedb.reset_ctids(%s). Then restart the loop "
-					 "with a bound from pg_relation_size() on this node. Turn "
-					 "nodedb.track_page_counts off for roles that only monitor sizes.",
-					 quote_literal_cstr(relation_qualified_name(batch->relid)))));
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+		 errmsg("a page range of table \"%s\" may come from another node",
+				get_rel_name(batch->relid)),
+		 errdetail("%s The table has %u pages on this node, and a loop with another bound could "
+				   "skip rows or change them twice.",
+				   cause, batch->pages),
+		 errhint("If the loop's bound is from this node, turn nodedb.check_page_ranges off and "
+				 "continue. Otherwise stop all loops over the table, call "
+				 "nodedb.reset_ctids(%s), and read their bounds again on this node.",
+				 quote_literal_cstr(relation_qualified_name(batch->relid)))));
 }
 
 static bool is_marked(const Batch *batch, NdNodeId node)
@@ -237,11 +268,13 @@ static bool has_lost_counts(const Batch *batch, NdNodeId node, const SizeReport 
 	return false;
 }
 
-/* Invariants 1 and 2. */
+/* Invariants 1, 2 and 6. */
 static bool covers_copy(const Batch *batch, const SizeReport *report)
 {
 	SizeNoteKey key = {batch->key.table, SIZE_NOTE_SUFFICIENT, (uint64) report->run};
 
+	if (batch->updates)
+		return report->count_id == 0;
 	if (report->count_id == 0 || size_notes_get(key).value == report->count_id)
 		return true;
 	if (report->pages < batch->pages)
@@ -359,12 +392,13 @@ static List *list_covering_marks(const Batch *batch)
 	return marks;
 }
 
-static void check_table(Oid relid)
+static void check_table(Oid relid, bool updates)
 {
 	Batch batch = describe_batch(relid);
 	List *nodes = list_responding_members();
 	const ListCell *cell;
 
+	batch.updates = updates;
 	batch.marks = list_covering_marks(&batch);
 	check_own_node(&batch);
 	foreach (cell, batch.marks)
@@ -374,14 +408,15 @@ static void check_table(Oid relid)
 			check_other_node(&batch, (NdNodeId) lfirst_int(cell));
 }
 
-void tid_pages_check(const List *relids)
+void tid_pages_check(const List *relids, bool updates)
 {
 	const ListCell *cell;
 
-	if (MyBackendType != B_BACKEND || !cluster_runs_0_7() || !tid_marks_are_kept())
+	if (!nodedb_check_page_ranges || !cluster_runs_0_7() || !tid_marks_are_kept())
 		return;
 	foreach (cell, relids)
-		check_table(lfirst_oid(cell));
+		if (!list_member_oid(list_measured_tables(), lfirst_oid(cell)))
+			check_table(lfirst_oid(cell), updates);
 }
 
 /* ---- single tuple IDs ---- */

@@ -4,7 +4,7 @@
  * A client can read a table's page count on one node and run all batches on another, whose copy has
  * more pages. A batch does not say where its bound is from, and clients can pass numbers to each
  * other. So every count that any client has got since the table's creation or last
- * nodedb.reset_ctids() may be that bound, unless its session has turned nodedb.track_page_counts off.
+ * nodedb.reset_ctids() may be that bound, unless its session has turned nodedb.check_page_ranges off.
  * Each node notes the counts that it gives out (state/replica/size_notes.h), and the batch's node asks
  * for them.
  *
@@ -19,6 +19,10 @@
  *    copy's size. A remote table has at least one page, so that a loop runs a batch to be checked.
  * 5. A table that is older than the cluster is known by its name. It needs a reset if its name may
  *    have changed and another node has a mark.
+ * 6. A batch that updates rows accepts no count of another copy. With a larger bound, the loop would
+ *    reach its own new row versions.
+ * 7. A function or procedure that has measured the table itself needs no check, and neither does a
+ *    session that has turned nodedb.check_page_ranges off.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
@@ -39,6 +43,6 @@ extern int32 tid_pages_correct_relpages(Oid relid, int32 stored);
  */
 extern bool tid_pages_has_guess(const List *relids, const List *tids);
 /* Raise 55000 unless the invariants hold. Call it after tid_marks_claim() for the same tables. */
-extern void tid_pages_check(const List *relids);
+extern void tid_pages_check(const List *relids, bool updates);
 
 #endif

@@ -46,7 +46,7 @@ typedef struct SizeReport
 	uint64 count_id;	   /* changes with each count, and is 0 if there is none */
 } SizeReport;
 
-extern bool nodedb_track_page_counts;
+extern bool nodedb_check_page_ranges;
 
 extern Size size_notes_shmem_size(void);
 extern void size_notes_shmem_init(void *at, bool found);
