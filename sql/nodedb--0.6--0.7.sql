@@ -70,6 +70,21 @@ COMMENT ON COLUMN runners.node_name IS 'Its name';
 COMMENT ON COLUMN runners.since IS 'When it took over';
 GRANT SELECT ON runners TO pg_monitor;
 
+-- ---- scheduled backups (src/pg/operate/backup) ----
+
+CREATE TABLE backups (stanza text COLLATE "C" PRIMARY KEY, node_id bigint NOT NULL,
+					  finished_at timestamptz NOT NULL, backup_count bigint NOT NULL,
+					  term bigint NOT NULL) USING nodedb;
+COMMENT ON TABLE backups IS 'The last scheduled backup in each pgBackRest stanza (internal).';
+CREATE TABLE archive_mark (complete_until timestamptz NOT NULL) USING heap;
+COMMENT ON TABLE archive_mark IS 'This server has all commits from before this time (internal).';
+REVOKE ALL ON backups, archive_mark FROM PUBLIC;
+GRANT SELECT ON backups TO pg_monitor;
+CREATE FUNCTION holds_all_groups() RETURNS boolean
+	AS 'MODULE_PATHNAME', 'nodedb_holds_all_groups' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION holds_all_groups IS 'Whether this server stores all data groups (internal).';
+REVOKE ALL ON FUNCTION holds_all_groups FROM PUBLIC;
+
 -- ---- ctids (src/pg/session/tid_marks.h) ----
 
 CREATE TABLE ctid_marks (row_type oid, table_name text COLLATE "C", node_id int, version bigint,

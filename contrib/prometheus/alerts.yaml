@@ -159,6 +159,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has stopped trying to get a copy; see nodedb.status() on that node"
+      - alert: NodedbBackupOld
+        expr: nodedb_backup_age_seconds > 2 * nodedb_backup_interval_seconds
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has seen no backup of its cluster for {{ $value | humanizeDuration }}"
+      - alert: NodedbBackupFailing
+        expr: nodedb_backup_failing == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take backups or archive its WAL; see nodedb.status() on that node"
       - alert: NodedbBackupNeeded
         expr: nodedb_backup_needed == 1
         for: 1m

@@ -65,6 +65,9 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_certificate_authority_end_seconds') AS certificate_authority_end_seconds,
       max(value) FILTER (WHERE name = 'nodedb_copy_failures_total') AS copy_failures_total,
       max(value) FILTER (WHERE name = 'nodedb_copy_stopped') AS copy_stopped,
+      max(value) FILTER (WHERE name = 'nodedb_backup_age_seconds') AS backup_age_seconds,
+      max(value) FILTER (WHERE name = 'nodedb_backup_interval_seconds') AS backup_interval_seconds,
+      max(value) FILTER (WHERE name = 'nodedb_backup_failing') AS backup_failing,
       max(value) FILTER (WHERE name = 'nodedb_backup_needed') AS backup_needed,
       max(value) FILTER (WHERE name = 'nodedb_removed') AS removed,
       max(value) FILTER (WHERE name = 'nodedb_differing_tables') AS differing_tables,
@@ -251,6 +254,15 @@ nodedb:
     - copy_stopped:
         usage: "GAUGE"
         description: "1 if this node has stopped trying to get a copy"
+    - backup_age_seconds:
+        usage: "GAUGE"
+        description: "age of the cluster's last scheduled backup; 0 if they are off"
+    - backup_interval_seconds:
+        usage: "GAUGE"
+        description: "value of nodedb.backup_interval"
+    - backup_failing:
+        usage: "GAUGE"
+        description: "1 if scheduled backups or their WAL archiving fail"
     - backup_needed:
         usage: "GAUGE"
         description: "1 if this node archives its WAL and has received a copy since its last base backup"

@@ -13,6 +13,7 @@
 #include "state/applier/parallel_appliers.h"
 #include "state/commit/slow_commits.h"
 #include "state/member/assembly.h"
+#include "state/member/backup_interval.h"
 #include "state/member/http_listen.h"
 #include "state/member/node_keys.h"
 #include "state/member/listen_address.h"
@@ -71,6 +72,7 @@ bool		nodedb_row_locks;
 int			nodedb_notify;
 int			nodedb_compare_rate;
 int			nodedb_compare_interval;
+int			nodedb_backup_interval;
 int			nodedb_copy_rate;
 bool		nodedb_auto_rebuild;
 bool		nodedb_pushdown;
@@ -621,6 +623,10 @@ static const Setting settings[] = {
 	 "0 disables this check. Lower the rate if the disks are busy. The whole cluster uses the "
 	 "value that is set on the leader of data group 1.",
 	 INT_VALUE(&nodedb_compare_rate, 1024, 0, INT_MAX)},
+	{"nodedb.backup_interval", PGC_SIGHUP, GUC_UNIT_S,
+	 "Sets the pause between scheduled pgBackRest backups.",
+	 "0 turns them off. A shorter pause leaves less WAL to replay in a restore.",
+	 INT_VALUE(&nodedb_backup_interval, 0, 0, INT_MAX)},
 	{"nodedb.compare_interval", PGC_SIGHUP, GUC_UNIT_MIN,
 	 "Sets the pause between background comparisons, which check that all nodes have the same "
 	 "rows.",

@@ -7,6 +7,7 @@
  *   sharding, comparison and repair.
  * - It copies the cluster's settings into this node's files (operate/settings).
  * - It starts the worker that repeats ANALYZE on all nodes, and analyzes sharded and remote tables.
+ * - It starts the worker for scheduled backups.
  * - About once a minute, it removes expired idempotency keys, publishes this node's extensions,
  *   roles and node properties, and prunes the ledger.
  *
@@ -25,6 +26,7 @@
 #include "ddl/preexisting.h"
 #include "ddl/role/roles.h"
 #include "ddl/type_oids_report.h"
+#include "operate/backup/backup.h"
 #include "operate/settings/settings.h"
 #include "state/commit/ledger.h"
 #include "scale/remote/statistics.h"
@@ -119,6 +121,7 @@ void nodedb_lease_worker_main(Oid database, MemoryContext context)
 		MemoryContextReset(context);
 		CHECK_FOR_INTERRUPTS();
 		unfinished = home && !settings_sync(context);
+		unfinished |= home && !backup_start_if_needed();
 		pgstat_report_activity(STATE_RUNNING, "allocating sequence ranges");
 		sequences = sequence_work(context);
 		builds |= (requests & DATABASE_WORK_BUILDS) != 0;

@@ -27,6 +27,7 @@
 #include "capture/parallel_reads.h"
 #include "transaction_end.h"
 #include "worker_tasks.h"
+#include "operate/backup/backup.h"
 #include "operate/compare/compare.h"
 #include "state/member/damage.h"
 #include "operate/copy/copy.h"
@@ -124,6 +125,7 @@ static const ShmemModule modules[] = {
 	{read_index_shmem_size, read_index_shmem_init},
 	{worker_tasks_shmem_size, worker_tasks_shmem_init},
 	{settings_shmem_size, settings_shmem_init},
+	{backup_shmem_size, backup_shmem_init},
 	{compare_shmem_size, compare_shmem_init},
 	{damage_shmem_size, damage_shmem_init},
 	{aside_list_shmem_size, aside_list_shmem_init},

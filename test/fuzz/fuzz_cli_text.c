@@ -47,6 +47,11 @@ static void check_names(char *text)
 	free(array);
 }
 
+static void check_time(char *text)
+{
+	MUST(text_time_us(text) < 0 || strchr(text, ':') != NULL);
+}
+
 static void check_one_line(char *text)
 {
 	MUST(strpbrk(text_one_line(text), "\r\n\033") == NULL);
@@ -54,8 +59,8 @@ static void check_one_line(char *text)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-	static void (*const checks[])(char *) = {check_number, check_token, check_host,
-											 check_hint,   check_names, check_one_line};
+	static void (*const checks[])(char *) = {check_number, check_token,	   check_host, check_hint,
+											 check_names,  check_one_line, check_time};
 
 	for (size_t i = 0; i < sizeof(checks) / sizeof(checks[0]); i++)
 	{

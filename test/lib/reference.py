@@ -27,7 +27,8 @@ PAGES = ("settings.md", "sql.md", "cli.md")
 _SECTION = re.compile(r"(<!-- (\w+):([\w\s-]+?)-->\n).*?(?=<!-- end -->)", re.S)
 _CHANGED_BY = {"postmaster": "restart", "sighup": "reload", "user": "session",
                "superuser": "superuser"}
-_UNITS = {"ms": (("min", 60000), ("s", 1000)), "min": (("d", 1440),),
+_UNITS = {"s": (("d", 86400), ("h", 3600), ("min", 60)),
+          "ms": (("min", 60000), ("s", 1000)), "min": (("d", 1440),),
           "kB": (("GB", 1024 ** 2), ("MB", 1024)), "MB": (("TB", 1024 ** 2), ("GB", 1024))}
 
 # The roles in an ACL other than the owner.
@@ -156,10 +157,10 @@ def command_names():
 
 
 def _frequent_options():
-    """Return the help lines of the options that more than two commands have, but not all."""
+    """Return the help lines of the options that more than three commands have, but not all."""
     counts = collections.Counter(line for name in command_names()
                                  for line in _help(name).split("\n") if re.match(r" +-", line))
-    return [line for line, count in counts.items() if count > 2 and line not in _help()]
+    return [line for line, count in counts.items() if count > 3 and line not in _help()]
 
 
 def _shared_options():

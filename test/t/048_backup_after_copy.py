@@ -1,47 +1,36 @@
 #!/usr/bin/env python3
 """A node that archives its WAL with pgBackRest receives a copy. It asks for a new base backup until
 there is one; the old backup recovers up to the copy, and fails loudly beyond it; the new backup
-recovers everything. The configuration and the commands are those of docs/backup.md."""
+recovers everything. The administrator runs pgBackRest, without scheduled backups."""
 import os
-import re
 import shutil
 
-from harness import equal, long_program, main, needs, poll, setup, skip, test
-from cluster import BIN, CONF, NODEDB_CONF, Cluster, Server, as_postgres, free_ports, run
-import initdb
-import manual
-
-
-def pgbackrest_knows_this_version():
-    """Debian 12's pgBackRest refuses the data directories of PostgreSQL 16 and later."""
-    folder = run("mktemp", "-d", **as_postgres()).strip()
-    try:
-        initdb.make(BIN, "postgres", folder + "/data", **as_postgres())
-        run("pgbackrest", "--no-online", "--stanza=probe", "--log-level-file=off",
-            "--repo1-path=" + folder, "--lock-path=" + folder, "--pg1-path=%s/data" % folder,
-            "stanza-create", cwd="/", **as_postgres())
-    except RuntimeError as error:
-        if "unexpected control version" not in str(error):
-            raise
-        return False
-    finally:
-        shutil.rmtree(folder)
-    return True
-
+from harness import equal, long_program, main, needs, poll, setup, test
+from cluster import CONF, NODEDB_CONF, Cluster, Server, as_postgres, free_ports, run
+import pgbackrest
 
 long_program()
-if not shutil.which("pgbackrest"):
-    skip("pgbackrest is not installed")
-if not pgbackrest_knows_this_version():
-    skip("the installed pgbackrest does not support this PostgreSQL version")
+pgbackrest.require()
 
 setup(nodes=3, conf=["archive_mode = on", "archive_command = 'true'", "nodedb.segment_size = 4MB"],
       tidy="a backup on the same machine would share the tablespaces")
 
-with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
-    CONFIGURATION, = re.findall(r"```ini\n(.*?)```", page.read(), re.S)
-BACKUP, RESTORE = ("\n".join(block) + "\n"
-                   for block in manual.blocks("docs/backup.md", "pgBackRest"))
+CONFIGURATION = """[global]
+repo1-path=/backup/pgbackrest
+start-fast=y
+
+[three]
+exclude=nodedb/
+exclude=nodedb_incoming/
+exclude=nodedb_replaced/
+pg1-path=/srv/node
+"""
+BACKUP = """pgbackrest --stanza=three stanza-create
+psql -c "ALTER SYSTEM SET archive_command = 'pgbackrest --stanza=three archive-push %p'"
+psql -c "SELECT pg_reload_conf()"
+pgbackrest --stanza=three --type=full backup
+"""
+RESTORE = "pgbackrest --stanza=three --pg1-path=/srv/restored --archive-mode=off restore\n"
 
 
 def home(c):

@@ -53,10 +53,11 @@ extern void diagnose_slow_join(void);
 /* diagnose_http.c: the HTTP worker cannot listen. */
 extern bool diagnose_http(Diagnosis *t);
 
-/* diagnose_copies.c: problems with node copies. */
+/* diagnose_copies.c: problems with node copies and backups. */
 extern bool diagnose_copy_has_stopped(void);
 extern bool diagnose_copy_stopped(Diagnosis *t);
 extern bool diagnose_backup_needed(Diagnosis *t);
+extern bool diagnose_backup_failing(Diagnosis *t);
 
 /* diagnose_serving.c: why this node cannot serve, and the state of members[index] in a few words. */
 extern bool diagnose_not_serving(Diagnosis *t);

@@ -1,6 +1,7 @@
 /*
  * diagnose_copies.c: diagnoses problems with node copies, for nodedb.status() and nodedb.metrics.
  */
+#include "operate/backup/backup.h"
 #include "operate/copy/copy.h"
 #include "diagnose.h"
 
@@ -54,5 +55,17 @@ bool diagnose_backup_needed(Diagnosis *t)
 				 "its earlier base backups cannot be recovered beyond that point.";
 	t->remedy = "Take a full base backup of this node (docs/backup.md, \"After a node has "
 				"received a copy\").";
+	return true;
+}
+
+bool diagnose_backup_failing(Diagnosis *t)
+{
+	BackupStatus status = backup_status();
+
+	if (status.problem[0] == '\0')
+		return false;
+	t->state = "running, but scheduled backups fail";
+	t->clients = "Clients are not affected, but a restore may not reach their recent commits.";
+	t->remedy = pstrdup(status.problem);
 	return true;
 }

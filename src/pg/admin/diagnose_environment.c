@@ -2,6 +2,8 @@
  * diagnose_environment.c: diagnoses problems with the node's disk, certificates, membership and
  * connections, and provides the related metrics (health.h). diagnose_all() ranks all problems.
  */
+#include "operate/backup/backup.h"
+#include "state/member/backup_interval.h"
 #include "operate/copy/copy.h"
 #include "state/applier/aside_list.h"
 #include "state/member/damage.h"
@@ -423,6 +425,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_differs(&out[n]);
 	n += diagnose_copy_stopped(&out[n]);
 	n += diagnose_backup_needed(&out[n]);
+	n += diagnose_backup_failing(&out[n]);
 	n += diagnose_blocked_move(&out[n]);
 	n += diagnose_throttled(&out[n]);
 	n += diagnose_slot(&out[n]);
@@ -470,6 +473,12 @@ void health_metrics(MetricSink sink, void *arg)
 		 "1 if this node has stopped trying to get a copy"},
 		{"nodedb_backup_needed", copy_backup_is_needed(),
 		 "1 if this node archives its WAL and has received a copy since its last base backup"},
+		{"nodedb_backup_age_seconds", backup_status().age_seconds,
+		 "age of the cluster's last scheduled backup; 0 if they are off"},
+		{"nodedb_backup_interval_seconds", (uint64) nodedb_backup_interval,
+		 "value of nodedb.backup_interval"},
+		{"nodedb_backup_failing", backup_status().problem[0] != '\0',
+		 "1 if scheduled backups or their WAL archiving fail"},
 		{"nodedb_differing_tables",
 		 Max(damage_differing_table_count(), (uint32) damage_table_count()),
 		 "tables that differ on this node from the other nodes and are not repaired yet"},

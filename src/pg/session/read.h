@@ -25,6 +25,8 @@ extern void read_know_groups(void);
 extern void read_know_schema(void);
 /* The same for the rows of one data group. */
 extern void read_know(NdGroupId group);
+/* The same for all data groups that this node holds. */
+extern void read_know_local_groups(void);
 /* Wait as a read of this local group would, for a caller that uses no snapshot. */
 extern void read_await_group(NdGroupId group);
 /* The check of a unique index, or of an exclusion constraint, has found this row (read_duplicate.c). root: as the index names it. */

@@ -502,6 +502,23 @@ read_know_groups(void)
 }
 
 void
+read_know_local_groups(void)
+{
+	ReadGroups	local;
+	TimestampTz end;
+	uint32		n;
+
+	read_know_groups();
+	n = read_groups();
+	local = local_groups(&(ReadGroups) {.all = true}, n);
+	end = begin_wait(nodedb_commit_timeout);
+	confirm(&local, n, NULL, end);
+	for (NdGroupId g = 1; g < n; g++)
+		if (!wait_applied(g, end))
+			read_raise_in_the_way();
+}
+
+void
 read_know_schema(void)
 {
 	read_know(PLACEMENT_DEFAULT);	/* every schema change has a part there */

@@ -31,6 +31,7 @@ typedef struct Options
 
 	const char *advertise;
 	const char *against;
+	const char *cluster;
 	const char *command;
 	const char *data_groups;
 	const char *replication_factor;
@@ -42,7 +43,9 @@ typedef struct Options
 	const char *name;
 	const char *no_drain;
 	const char *replaces;
+	const char *restore_point;
 	const char *scope;
+	const char *time;
 	const char *timeout;
 	const char *token;
 	const char *token_file;
@@ -63,6 +66,7 @@ extern ExitStatus command_join(const Options *options);
 extern ExitStatus command_ready(const Options *options);
 extern ExitStatus command_rebuild(const Options *options);
 extern ExitStatus command_remove(const Options *options);
+extern ExitStatus command_restore(const Options *options);
 extern ExitStatus command_resume(const Options *options);
 extern ExitStatus command_rolling_restart(const Options *options);
 extern ExitStatus command_share_hba(const Options *options);

@@ -31,7 +31,8 @@ enum
 	REBUILD = 1 << 8,
 	RESTART = 1 << 9,
 	SHARE = 1 << 10,
-	ALL = (1 << 11) - 1
+	RESTORE = 1 << 11,
+	ALL = (1 << 12) - 1
 };
 
 typedef struct Command
@@ -54,6 +55,8 @@ static const Command commands[] = {
 	{"resume", RESUME, 0, command_resume, "[NODE]", "return a drained node to service"},
 	{"remove", REMOVE, 0, command_remove, "NODE", "remove a node from the cluster"},
 	{"rebuild", REBUILD, 0, command_rebuild, "[NODE]", "replace this node's data with a copy"},
+	{"restore", RESTORE, 0, command_restore, "DIRECTORY",
+	 "create a cluster from a scheduled backup"},
 	{"rolling-restart", RESTART, 600, command_rolling_restart, "",
 	 "restart all nodes, one at a time"},
 	{"share-settings", SHARE, 0, command_share_settings, "", "give all nodes this node's settings"},
@@ -75,11 +78,11 @@ typedef struct Option
 static const Option option_table[] = {
 	{"against", 0, CHECK | JOIN, "MEMBER", AT(against),
 	 "compare with this host or connection string"},
-	{"listen", 0, INIT | JOIN, "HOST[:PORT]", AT(listen),
+	{"listen", 0, INIT | JOIN | RESTORE, "HOST[:PORT]", AT(listen),
 	 "address for connections from other nodes"},
-	{"advertise", 0, INIT | JOIN, "HOST[:PORT]", AT(advertise),
+	{"advertise", 0, INIT | JOIN | RESTORE, "HOST[:PORT]", AT(advertise),
 	 "address that other nodes use, if different"},
-	{"name", 0, INIT | JOIN, "NAME", AT(name), "name of this node"},
+	{"name", 0, INIT | JOIN | RESTORE, "NAME", AT(name), "name of this node"},
 	{"zone", 0, INIT | JOIN, "ZONE", AT(zone), "zone of this node"},
 	{"scope", 0, CHECK | INIT, "SCOPE", AT(scope), "\"server\" (default) or \"database\""},
 	{"local-databases", 0, CHECK | INIT, "LIST", AT(local_databases),
@@ -87,11 +90,14 @@ static const Option option_table[] = {
 	{"data-groups", 0, INIT, "NUMBER", AT(data_groups), "number of data groups (default: 1)"},
 	{"replication-factor", 0, INIT, "NUMBER", AT(replication_factor),
 	 "nodes per data group (default: all)"},
-	{"token-file", 0, INIT | JOIN, "FILE", AT(token_file),
+	{"token-file", 0, INIT | JOIN | RESTORE, "FILE", AT(token_file),
 	 "file for the join token, or - for a pipe"},
 	{"token", 0, JOIN, "TOKEN", AT(token), "join token (visible to other users in ps)"},
 	{"witness", 0, JOIN, NULL, AT(witness), "join as a witness, which stores no tables"},
 	{"replaces", 0, JOIN, "NODE", AT(replaces), "dead node to replace; a name needs --against"},
+	{"time", 0, RESTORE, "TIME", AT(time), "recover to this time"},
+	{"restore-point", 0, RESTORE, "NAME", AT(restore_point), "recover to this restore point"},
+	{"cluster", 0, RESTORE, "ID", AT(cluster), "choose among several clusters' backups"},
 	{"json", 0, STATUS, NULL, AT(json), "print JSON"},
 	{"watch", 0, STATUS, NULL, AT(watch), "repeat every two seconds"},
 	{"wait", 0, READY, NULL, AT(wait), "wait until the node is ready"},
@@ -266,6 +272,17 @@ static void validate_options(const Command *command, Options *options)
 		USAGE_ERROR("options --token and --token-file cannot be used together");
 	if (options->password != NULL && options->no_password != NULL)
 		USAGE_ERROR("options --password and --no-password cannot be used together");
+	if (options->time != NULL && options->restore_point != NULL)
+		USAGE_ERROR("options --time and --restore-point cannot be used together");
+	if (options->time != NULL && text_time_us(options->time) < 0)
+		USAGE_ERROR(
+			"option --time needs a time with a UTC offset, such as \"2026-05-04 12:30:00+02\"");
+	if (options->restore_point != NULL && options->restore_point[0] == '\0')
+		USAGE_ERROR("option --restore-point needs a name");
+	if (command->bit == RESTORE && options->listen == NULL)
+		USAGE_ERROR("command \"restore\" needs --listen");
+	if (command->bit == RESTORE)
+		require_number("port", options->port);
 	if (command->bit == READY && options->timeout != NULL && options->wait == NULL)
 		USAGE_ERROR("option --timeout needs --wait");
 	if (command->bit == RESTART && (options->command == NULL || options->command[0] == '\0'))

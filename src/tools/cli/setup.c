@@ -23,15 +23,6 @@
 #define TOKEN_BYTES_MAX 1024
 #define CHANGED_SETTINGS_MAX 3
 
-/*
- * The node name in parameter $1. The server's default is cluster_name, but Debian sets that to the
- * same value, such as 15/main, on every machine.
- */
-#define NODE_NAME                                                                                  \
-	"coalesce($1, CASE WHEN current_setting('cluster_name') ~ '^[0-9]+/' THEN coalesce("           \
-	"nullif(current_setting('nodedb.advertise', true), ''), current_setting('nodedb.listen')) "    \
-	"END)"
-
 typedef struct ChangedSetting
 {
 	const char *name;

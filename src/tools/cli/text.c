@@ -5,6 +5,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #define WHITE_SPACE " \t\r\n"
 #define UTF8_MARK "\xef\xbb\xbf"
@@ -17,6 +18,32 @@ int text_number(const char *text)
 	if (digits == 0 || digits > DIGITS_MAX || text[digits] != '\0')
 		return -1;
 	return (int) strtol(text, NULL, 10);
+}
+
+int64_t text_time_us(const char *text)
+{
+	struct tm time = {0};
+	struct tm zone = {0};
+	const char *at = strptime(text, " %Y-%m-%d", &time);
+	int day = time.tm_mday;
+	int64_t us = 0;
+
+	if (at != NULL)
+		at = strptime(at + (*at == 'T'), " %H:%M", &time);
+	if (at != NULL && *at == ':')
+	{
+		at = strptime(at, ":%S", &time);
+		if (at != NULL && (*at == '.' || *at == ','))
+			for (int64_t unit = 100000; *++at >= '0' && *at <= '9'; unit /= 10)
+				us += (*at - '0') * unit;
+	}
+	if (at != NULL)
+		at = strptime(at, strstr(at, "UTC") != NULL ? " UTC " : " %z ", &zone);
+	if (at == NULL || *at != '\0')
+		return -1;
+	us += (int64_t) (timegm(&time) - zone.tm_gmtoff) * 1000000;
+	/* timegm() turns February 30 into a day in March. */
+	return time.tm_mday == day ? us : -1;
 }
 
 char *text_trim(char *text)

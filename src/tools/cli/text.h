@@ -7,9 +7,13 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 /* Parse a decimal number of at most nine digits. Returns -1 for any other text. */
 extern int text_number(const char *text);
+
+/* Parse an ISO 8601 time with a UTC offset into microseconds since 1970. Negative if invalid. */
+extern int64_t text_time_us(const char *text);
 
 /* Remove the white space around a text, in place. */
 extern char *text_trim(char *text);

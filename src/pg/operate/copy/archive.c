@@ -12,6 +12,8 @@
  */
 #include "operate/copy/prepare.h"
 
+#include "state/member/backup_interval.h"
+
 #include <unistd.h>
 
 #include "access/xlog.h"
@@ -69,6 +71,10 @@ bool copy_backup_is_needed(void)
 	bool found = false;
 
 	if (!XLogArchivingActive() || RecoveryInProgress())
+		return false;
+	/* Scheduled backups start a new stanza by themselves. */
+	if (strstr(XLogArchiveCommand, BACKUP_COMMAND_MARK) != NULL ||
+		(nodedb_backup_interval > 0 && XLogArchiveCommand[0] == '\0'))
 		return false;
 	timeline = GetWALInsertionTimeLine();
 	snprintf(mark, sizeof(mark), MARK_FORMAT, XLOGDIR, timeline);

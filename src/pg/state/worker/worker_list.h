@@ -97,6 +97,9 @@ WORKER(DATABASE_TASK, "nodedb database task", nodedb_database_call_main,
 /* ddl/database/database_build.c: copies a template before CREATE DATABASE commits. */
 WORKER(DATABASE_BUILDER, "nodedb database builder", nodedb_database_builder_main,
 	   .connection = CONNECT_HOME, .exits_quietly = true)
+/* operate/backup/worker.c: archives the WAL and runs pgBackRest while it is this node's turn. */
+WORKER(BACKUP, "nodedb backup", nodedb_backup_main,
+	   .connection = CONNECT_HOME, .exits_quietly = true, .fixed = "lock_timeout=5s")
 /* notify/notifier.c: delivers notifications from other nodes to local listeners. */
 WORKER(NOTIFIER, "nodedb notifier", nodedb_notifier_main,
 	   .connection = CONNECT_GIVEN)
