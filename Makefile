@@ -166,8 +166,8 @@ $(P)/cli/%.o: src/tools/cli/%.c nodedb.control
 	@mkdir -p $(@D)
 	$(say)$(CC) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
 
-$(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c)) $(call objects,obj,src/core/base/adoption_checks.c)
-	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq
+$(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c)) $(B)/obj/libnodedb.a
+	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq $(CORE_LIBS)
 
 PROGRAMS_BUILT := $(B)/nodedb_logdump $(P)/nodedb
 SHLIBS := $(if $(PG_SRC),$(P)/nodedb.so) $(if $(WORKER_SRC),$(P)/nodedb_worker.so) $(P)/nodedb_grpc.so $(P)/nodedb_http.so $(P)/nodedb_check.so

@@ -167,6 +167,18 @@ REVOKE ALL ON FUNCTION share_settings, share_hba, show_node_settings FROM PUBLIC
 GRANT EXECUTE ON FUNCTION show_node_settings TO pg_read_all_settings;
 GRANT SELECT ON setting_differences TO pg_read_all_settings;
 
+-- ---- PostgreSQL major upgrades (src/pg/state/member/major_upgrade.h) ----
+
+CREATE FUNCTION set_upgrade_target(major int) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_set_upgrade_target' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION set_upgrade_target IS
+	'Refuses schema changes until all data nodes run this version; 0 cancels that (internal).';
+REVOKE ALL ON FUNCTION set_upgrade_target FROM PUBLIC;
+CREATE FUNCTION show_upgrade(OUT target int, OUT is_uniform boolean)
+	AS 'MODULE_PATHNAME', 'nodedb_show_upgrade' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION show_upgrade IS
+	'The target of the upgrade or 0, and whether all data nodes run the same version (internal).';
+
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).

@@ -22,6 +22,7 @@
  */
 #include <string.h>
 
+#include "formats.h"
 #include "node_internal.h"
 #include "witness.h"
 
@@ -64,7 +65,7 @@ const char *node_cluster_traits(const Node *n)
 	return n->meta.traits;
 }
 
-static const char *traits_of(const Node *n, NdNodeId node)
+const char *node_member_traits(const Node *n, NdNodeId node)
 {
 	const NodePeer *p = node__peer(n, node);
 
@@ -82,7 +83,7 @@ static uint32_t count_trait_value(const Node *n, const RaftConfiguration *c, con
 	{
 		WireTrait other;
 
-		if (!wire_trait_find(traits_of(n, c->members[i].node), t->name, &other))
+		if (!wire_trait_find(node_member_traits(n, c->members[i].node), t->name, &other))
 		{
 			/* A witness reports only the traits that matter without tables. */
 			same += node__member_is_witness(&c->members[i]);
@@ -108,7 +109,7 @@ static void choose_trait_value(const Node *n, const RaftConfiguration *c, WireTr
 		return;
 	}
 	for (uint32_t i = 0; i < c->n; i++)
-		if (wire_trait_find(traits_of(n, c->members[i].node), t->name, &other) &&
+		if (wire_trait_find(node_member_traits(n, c->members[i].node), t->name, &other) &&
 			count_trait_value(n, c, &other, &told) > most)
 		{
 			most = count_trait_value(n, c, &other, &told);
@@ -124,7 +125,7 @@ static void want_traits(const Node *n, const RaftConfiguration *c, WireMeta *m)
 
 	/* Wait for all members, or a node that has just started would decide alone. */
 	for (uint32_t i = 0; i < c->n; i++)
-		if (traits_of(n, c->members[i].node)[0] == '\0')
+		if (node_member_traits(n, c->members[i].node)[0] == '\0')
 			return;
 	while (wire_trait_next(&at, &t))
 	{

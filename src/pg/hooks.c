@@ -13,6 +13,7 @@
  */
 #include "hooks.h"
 
+#include "state/member/conversion.h"
 #include "shmem.h"
 
 /* Kerberos' headers are not needed, and Port has the same layout without them. */
@@ -414,6 +415,19 @@ static void inner_shmem_startup(void)
 	/* After a crash, the postmaster creates shared memory again, but it still has the hooks. */
 	if (later.utility == NULL)
 		install_outer_hooks();
+}
+
+static void conversion_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,
+							   ProcessUtilityContext context, ParamListInfo params,
+							   QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
+{
+	if (read_only_tree || conversion_adapt_command(pstmt->utilityStmt))
+		earlier.utility(pstmt, source, read_only_tree, context, params, env, dest, qc);
+}
+
+void hooks_install_for_conversion(void)
+{
+	INSTALL(ProcessUtility_hook, conversion_utility, earlier.utility, standard_ProcessUtility);
 }
 
 void hooks_install(void)

@@ -6,6 +6,8 @@
 #include "nodedb.h"
 
 #include "hooks.h"
+#include "state/member/conversion.h"
+#include "state/member/major_upgrade.h"
 #include "state/member/adoption_state.h"
 #include "advisory/advisory.h"
 #include "redirect/redirect.h"
@@ -114,6 +116,7 @@ static const ShmemModule modules[] = {
 	{commit_latency_shmem_size, commit_latency_shmem_init},
 	{http_listen_shmem_size, http_listen_shmem_init},
 	{node_keys_shmem_size, node_keys_shmem_init},
+	{major_upgrade_shmem_size, major_upgrade_shmem_init},
 	{witness_shmem_size, witness_shmem_init},
 	{lock_sessions_shmem_size, lock_sessions_shmem_init},
 	{mailbox_shmem_size, mailbox_shmem_init, NULL, MAILBOX_LOCK},
@@ -144,6 +147,11 @@ _PG_init(void)
 				 errmsg("nodedb must be loaded at server start"),
 				 errhint("Add nodedb to shared_preload_libraries and restart the server.")));
 
+	if (conversion_init())
+	{
+		hooks_install_for_conversion();
+		return;
+	}
 	takeover_init();			/* nothing has read the tables yet */
 	libraries_init();
 	nodedb_guc_init();

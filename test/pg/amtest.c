@@ -10,6 +10,8 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
+#include "state/member/conversion.h"
+#include "state/member/major_upgrade.h"
 #include "state/applier/aside_list.h"
 #include "operate/compare/compare.h"
 #include "operate/settings/settings.h"
@@ -583,4 +585,16 @@ void _PG_init(void)
 							NULL, NULL, NULL);
 	RegisterXactCallback(transaction_event, NULL);
 	RegisterSubXactCallback(subtransaction_event, NULL);
+}
+
+bool
+conversion_is_running(void)
+{
+	return false;
+}
+
+int
+major_upgrade_cluster_version(void)
+{
+	return OWN_MAJOR;
 }

@@ -116,8 +116,8 @@ def clients_go_over(new):
 
 
 def move(old, new, where, clients):
-    without_key, copy, not_copied, switch, drop = manual.blocks("docs/upgrading.md",
-                                                                "PostgreSQL major versions")
+    without_key, copy, not_copied, switch, drop = manual.blocks(
+        "docs/upgrading.md", "Major upgrade by logical replication")
     equal([tuple(row) for row in old.execute(1, "\n".join(without_key))], [("bare",)])
     old.execute(1, "ALTER TABLE bare REPLICA IDENTITY FULL")
     said = type_in(old, new, copy)

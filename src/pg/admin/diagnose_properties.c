@@ -5,6 +5,7 @@
  */
 #include "diagnose.h"
 
+#include "state/member/major_upgrade.h"
 #include "state/member/node_properties.h"
 
 /* The effect on clients of a difference in the named property. */
@@ -22,12 +23,28 @@ static char *effect_on_clients(const char *name)
 		   "or return rows that the other nodes do not.";
 }
 
+static bool diagnose_major_upgrade(Diagnosis *t)
+{
+	int oldest = major_upgrade_cluster_version();
+	int newest = major_upgrade_newest_version();
+
+	if (newest <= oldest)
+		return false;
+	t->state = psprintf("another version (upgrading from PostgreSQL %d to %d; this node runs %d)",
+						oldest, newest, OWN_MAJOR);
+	t->clients = "Schema changes are refused on all nodes.";
+	t->remedy = "Run \"nodedb upgrade\" on the remaining nodes, one at a time.";
+	return true;
+}
+
 bool diagnose_differs(Diagnosis *t)
 {
 	const char *at = nodedb_shared->traits;
 	WireTrait mine;
 	WireTrait cluster;
 
+	if (diagnose_major_upgrade(t))
+		return true;
 	if (!wire_trait_differs(&at, nodedb_shared->cluster_traits, &mine, &cluster))
 		return false;
 	t->state = psprintf("%s (%s: \"%s\" here, \"%s\" in the cluster)",

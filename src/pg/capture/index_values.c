@@ -10,6 +10,7 @@
  */
 #include "index_values.h"
 
+#include "value_version.h"
 #include "compressed.h"
 #include "state/applier/index_notes.h"
 #include "state/replica/row_storage.h"
@@ -571,6 +572,7 @@ ValueForm index_values_encode(ValueType *type, Datum value, char *scratch, const
 	FormData_pg_attribute column = describe_column(type);
 	StringInfoData compressed;
 
+	value_version_check(type->base, value);
 	if (type->binary_form != VALUE_RAW || type->len != -1 ||
 		toast_raw_datum_size(value) <= TOAST_TUPLE_THRESHOLD)
 		return value_encode_binary(type, value, VALUE_FOR_ROW, scratch, data, len);

@@ -13,6 +13,7 @@
 
 #include "value_names.h"
 #include "value_objects.h"
+#include "value_version.h"
 #include "writeset_internal.h"
 
 #include "util/process_mode.h"
@@ -369,6 +370,8 @@ static void check_depth(const ValueEncoder *encoder)
 static void put_value(ValueEncoder *encoder, Shape shape, Datum value)
 {
 	check_depth(encoder);
+	if (encoder->use == VALUE_FOR_ROW)
+		value_version_check(shape.type->type_id, value);
 	encoder->depth++;
 	switch (shape.kind)
 	{

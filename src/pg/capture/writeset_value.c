@@ -15,6 +15,7 @@
 #include "compressed.h"
 #include "value_objects.h"
 #include "value_read.h"
+#include "value_version.h"
 
 #include "state/member/cluster_version.h"
 #include "util/setting_save.h"
@@ -210,6 +211,8 @@ uint8 value_encode_column(Column *column, Datum value, StoredRow *stored, ValueU
 	bool		may_compress = stored != NULL && column->type.len == -1;
 	StringInfoData compressed;
 
+	if (use == VALUE_FOR_ROW)
+		value_version_check(column->type.base, value);
 	if (may_compress && form == VALUE_RAW &&
 		compressed_encode(stored, column->attnum, column->in_index, value, &compressed))
 	{

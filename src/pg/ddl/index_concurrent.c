@@ -58,6 +58,7 @@
 #include "util/rights.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
+#include "state/member/major_upgrade.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
@@ -1047,6 +1048,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	bool calls_user_code;
 
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
+	major_upgrade_refuse_schema_change();
 	session_before_utility();
 	refuse(stmt, relid);
 	LockRelationOid(relid, AccessShareLock);
@@ -1073,6 +1075,7 @@ void index_concurrent_rebuild(Oid index, void (*conclude)(void *arg), void *arg)
 	Relation rel;
 
 	session_before_utility();
+	major_upgrade_refuse_schema_change();
 	LockRelationOid(IndexGetRelation(index, false), AccessShareLock);
 	rel = index_open(index, AccessShareLock);
 	b.schema = get_namespace_name(RelationGetNamespace(rel));

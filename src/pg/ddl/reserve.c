@@ -31,6 +31,7 @@
 #include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "state/member/major_upgrade.h"
 #include "state/member/cluster_version.h"
 #include "util/hash_table.h"
 #include "util/latch_sleep.h"
@@ -366,6 +367,7 @@ void ddl_reserve_for_commit(const List *schema_keys)
 void ddl_reserve_cluster(void)
 {
 	ddl_reserve_keys(schema_keys_of_cluster());
+	major_upgrade_refuse_schema_change();
 }
 
 static List *missing_schema_keys(const DdlCommand *c)
@@ -410,6 +412,7 @@ void ddl_add_schema_keys(Node *stmt)
 {
 	ListCell *cell;
 
+	major_upgrade_refuse_schema_change();
 	if (stmt == NULL || has_cluster())
 		writeset_key(ddl_global_key(), has_cluster() ? GLOBAL_KEY_ALONE : GLOBAL_KEY_SHARED);
 	else

@@ -7,6 +7,8 @@
  */
 #include "raft_worker/copies_internal.h"
 
+#include "node/formats.h"
+#include "state/member/major_upgrade.h"
 #include "state/applier/stuck.h"
 
 #define FRESH_MS 30000 /* then accept an older checkpoint, as the tables are idle */
@@ -67,6 +69,9 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 			 !pg_atomic_read_u32(&nodedb_shared->caught_up) || stuck_now() ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
+	else if (major_upgrade_version_in(node_member_traits(rw.node, to->node),
+									  major_upgrade_cluster_version()) != OWN_MAJOR)
+		copy_answer(request_id, m, WIRE_COPY_OVER, "it runs another major version of PostgreSQL");
 	else if (damage_table_count() > 0 || damage_tables_are_discarded())
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
 	else if (worker_is_running(&sender))

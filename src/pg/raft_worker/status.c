@@ -2,6 +2,8 @@
  * status.c: copies what the views show into shared memory.
  */
 #include "adopt_server.h"
+#include "node/formats.h"
+#include "state/member/major_upgrade.h"
 #include "changes.h"
 #include "join_answer.h"
 #include "keys.h"
@@ -68,6 +70,23 @@ show_activity(void)
 	pgstat_report_activity(STATE_RUNNING, psprintf("writing the replicated log, leading %u of its %u groups", leads, groups));
 }
 
+static void
+publish_major_versions(void)
+{
+	bool		is_uniform = true;
+	int			newest = 0;
+
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+	{
+		const NodeMember *m = &nodedb_shared->members[i];
+		int			major = major_upgrade_version_in(node_member_traits(rw.node, m->node), 0);
+
+		is_uniform &= m->witness || major == OWN_MAJOR;
+		newest = Max(newest, major);
+	}
+	major_upgrade_publish(major_upgrade_version_in(node_cluster_traits(rw.node), OWN_MAJOR), newest, is_uniform);
+}
+
 void
 status_publish(void)
 {
@@ -109,6 +128,7 @@ status_publish(void)
 	locks_publish();
 	node_set_traits(rw.node, s->traits);
 	strlcpy(s->cluster_traits, node_cluster_traits(rw.node), sizeof(s->cluster_traits));
+	publish_major_versions();
 	LWLockRelease(s->status_lock);
 	raft_worker_count_groups();
 	for (int i = 0; i < WIRE_FORMATS; i++)

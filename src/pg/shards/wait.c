@@ -16,6 +16,7 @@
 #include "shards.h"
 #include "online.h"
 
+#include "state/member/major_upgrade.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
 #include "session/session.h"
@@ -169,6 +170,7 @@ ddl_shards_prepare(Oid relid, const char *column, int n_shards)
 	if (!nodedb_replicate_ddl || IsTransactionBlock() || IsolationUsesXactSnapshot() || TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
 		gather_must_ship(relid) || bytes_of(relid) < (uint64) nodedb_shard_online_size * 1024)
 		return;
+	major_upgrade_refuse_schema_change();
 	w = palloc0(sizeof(Wait));
 	w->context = CurrentMemoryContext;
 	name = get_rel_name(relid);

@@ -11,6 +11,7 @@
 #include "direct_heap.h"
 #include "dispatch.h"
 #include "tableam.h"
+#include "state/member/conversion.h"
 #include "state/replica/cluster_snapshot.h"
 
 #include "ddl/index_digest.h"
@@ -157,6 +158,8 @@ static void relation_nontransactional_truncate(Relation rel)
 
 Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 {
+	if (conversion_is_running())
+		PG_RETURN_POINTER(GetHeapamTableAmRoutine());
 	if (tableam_heap == NULL)
 	{
 		const TableAmRoutine *heap = GetHeapamTableAmRoutine();

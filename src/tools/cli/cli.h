@@ -32,6 +32,8 @@ typedef struct Options
 	const char *advertise;
 	const char *against;
 	const char *cluster;
+	const char *cancel;
+	const char *check;
 	const char *command;
 	const char *data_groups;
 	const char *replication_factor;
@@ -41,11 +43,15 @@ typedef struct Options
 	const char *listen;
 	const char *local_databases; /* converted by server_encode_names() */
 	const char *name;
+	const char *new_bindir;
 	const char *no_drain;
+	const char *pgdata;
 	const char *replaces;
 	const char *restore_point;
 	const char *scope;
 	const char *time;
+	const char *start_command;
+	const char *stop_command;
 	const char *timeout;
 	const char *token;
 	const char *token_file;
@@ -72,5 +78,6 @@ extern ExitStatus command_rolling_restart(const Options *options);
 extern ExitStatus command_share_hba(const Options *options);
 extern ExitStatus command_share_settings(const Options *options);
 extern ExitStatus command_status(const Options *options);
+extern ExitStatus command_upgrade(const Options *options);
 
 #endif

@@ -32,7 +32,8 @@ enum
 	RESTART = 1 << 9,
 	SHARE = 1 << 10,
 	RESTORE = 1 << 11,
-	ALL = (1 << 12) - 1
+	UPGRADE = 1 << 12,
+	ALL = (1 << 13) - 1
 };
 
 typedef struct Command
@@ -59,6 +60,7 @@ static const Command commands[] = {
 	 "create a cluster from a scheduled backup"},
 	{"rolling-restart", RESTART, 600, command_rolling_restart, "",
 	 "restart all nodes, one at a time"},
+	{"upgrade", UPGRADE, 600, command_upgrade, "", "move this node to a new major version"},
 	{"share-settings", SHARE, 0, command_share_settings, "", "give all nodes this node's settings"},
 	{"share-hba", SHARE, 0, command_share_hba, "[FILE]", "give all nodes one pg_hba.conf"},
 };
@@ -106,9 +108,16 @@ static const Option option_table[] = {
 	{"no-drain", 0, REMOVE, NULL, AT(no_drain), "do not wait for the node's clients"},
 	{"discard-own", 0, REBUILD, NULL, AT(discard_own), "discard data that only this node has"},
 	{"command", 'c', RESTART, "COMMAND", AT(command), "shell command that restarts one node"},
-	{"timeout", 't', JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART, "SECONDS", AT(timeout),
-	 "give up after this time; 0 means never"},
-	{"yes", 'y', JOIN | REMOVE | REBUILD | RESTART, NULL, AT(yes), "do not ask for confirmation"},
+	{"pgdata", 'D', UPGRADE, "DIR", AT(pgdata), "data directory"},
+	{"new-bindir", 'B', UPGRADE, "DIR", AT(new_bindir), "the new version's programs"},
+	{"check", 0, UPGRADE, NULL, AT(check), "only check"},
+	{"cancel", 0, UPGRADE, NULL, AT(cancel), "undo an unfinished upgrade"},
+	{"stop-command", 0, UPGRADE, "COMMAND", AT(stop_command), "stops the server"},
+	{"start-command", 0, UPGRADE, "COMMAND", AT(start_command), "starts it from $NODEDB_BINDIR"},
+	{"timeout", 't', JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART | UPGRADE, "SECONDS",
+	 AT(timeout), "give up after this time; 0 means never"},
+	{"yes", 'y', JOIN | REMOVE | REBUILD | RESTART | UPGRADE, NULL, AT(yes),
+	 "do not ask for confirmation"},
 
 	{"dbname", 'd', ALL, "DBNAME", AT(dbname), "connection string, URI or first database"},
 	{"host", 'h', ALL, "HOSTNAME", AT(host), "database server host or socket directory"},
@@ -165,8 +174,8 @@ static void print_help(const Command *command)
 	if (command != NULL && command->bit == RESTART)
 		puts("COMMAND can use $NODEDB_NODE_ID, $NODEDB_NODE_NAME and $NODEDB_NODE_HOST.");
 	if (command != NULL && command->default_timeout_seconds != 0)
-		printf("The default timeout is %d seconds for each node.\n",
-			   command->default_timeout_seconds);
+		printf("The default timeout is %d seconds for each %s.\n", command->default_timeout_seconds,
+			   command->bit == UPGRADE ? "wait" : "node");
 	puts("Exit status: 0 success, 1 failure, 2 wrong usage, 3 no connection, 130 interrupted.");
 }
 
@@ -287,6 +296,10 @@ static void validate_options(const Command *command, Options *options)
 		USAGE_ERROR("option --timeout needs --wait");
 	if (command->bit == RESTART && (options->command == NULL || options->command[0] == '\0'))
 		USAGE_ERROR("command \"rolling-restart\" needs --command");
+	if (command->bit == UPGRADE && (options->pgdata == NULL || options->new_bindir == NULL))
+		USAGE_ERROR("command \"upgrade\" needs --pgdata and --new-bindir");
+	if (options->check != NULL && options->cancel != NULL)
+		USAGE_ERROR("options --check and --cancel cannot be used together");
 	options->timeout_seconds =
 		options->timeout != NULL ? text_number(options->timeout) : command->default_timeout_seconds;
 }

@@ -159,7 +159,8 @@ pid_t pgbackrest_start_stanza(void)
 pid_t pgbackrest_start_backup(bool is_full)
 {
 	save_configuration();
-	return start_child(list_concat(
-		list_make3("--exclude=nodedb/", "--exclude=nodedb_incoming/", "--exclude=nodedb_replaced/"),
-		list_make3("--start-fast", is_full ? "--type=full" : "--type=incr", "backup")));
+	return start_child(
+		list_concat(list_make4("--exclude=nodedb/", "--exclude=nodedb_incoming/",
+							   "--exclude=nodedb_replaced/", "--exclude=nodedb_upgrade/"),
+					list_make3("--start-fast", is_full ? "--type=full" : "--type=incr", "backup")));
 }

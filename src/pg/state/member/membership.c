@@ -127,7 +127,7 @@ bool membership_log_is_lost(void)
  */
 void membership_refuse_pg_upgrade(void)
 {
-	if (!IsBinaryUpgrade || file_exists(NODEDB_UPGRADING_FILE))
+	if (!IsBinaryUpgrade)
 		return;
 	if (!is_in_no_cluster() || adoption_phase() != ADOPTION_NONE ||
 		file_exists(NODEDB_MEMBER_DIR "/identity"))
@@ -135,6 +135,5 @@ void membership_refuse_pg_upgrade(void)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot use pg_upgrade on a server with the data of a nodedb cluster"),
 				 errdetail("The upgraded server would refuse writes to its replicated tables."),
-				 errhint("Upgrade the cluster as docs/upgrading.md describes, or call "
-						 "nodedb.leave_cluster() first.")));
+				 errhint("Use \"nodedb upgrade\", or call nodedb.leave_cluster() first.")));
 }
