@@ -156,6 +156,8 @@ static const CallWatcher call_watchers[] = {
 	{catalog_guard_wants_call, catalog_guard_wrap_call},
 	/* Replaces a replayed command's failing call with NULL. */
 	{folding_wants_call, folding_wrap_call},
+	/* Skips the validator of a foreign-data wrapper in a replay. */
+	{foreign_data_wants_call, foreign_data_wrap_call},
 	/* Gives a STABLE function one view. */
 	{read_stable_wants_call, read_stable_wrap_call},
 	/* Refuses writes in an applier's calls. */

@@ -248,6 +248,8 @@ extern CallFilter catalog_guard_wants_call;
 extern CallWrapper catalog_guard_wrap_call;
 extern CallFilter folding_wants_call;
 extern CallWrapper folding_wrap_call;
+extern CallFilter foreign_data_wants_call;
+extern CallWrapper foreign_data_wrap_call;
 extern CallFilter read_stable_wants_call;
 extern CallWrapper read_stable_wrap_call;
 extern CallFilter sizes_wants_call;

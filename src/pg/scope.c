@@ -8,9 +8,12 @@
  * Invariants:
  * 1. Indexes, triggers, rules, policies, constraints and owned sequences go with their table.
  * 2. No label means replicated: replicated objects look alike on all nodes, dumps included.
+ * 3. Foreign servers and wrappers are the exception, because those of release 0.6 are node-local and have no label. A replicated one has the label
+ *    "replicated", which dumps omit, or is the wrapper of an extension. The tables and user mappings of a node-local server are node-local.
  */
 #include "scope.h"
 #include "placement.h"
+#include "state/member/cluster_version.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -25,26 +28,49 @@
 #include "catalog/pg_extension.h"
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_foreign_data_wrapper.h"
+#include "catalog/pg_foreign_table.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_rewrite.h"
 #include "catalog/pg_statistic_ext.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
+#include "catalog/pg_user_mapping.h"
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
+#define LABEL_REPLICATED "replicated"
+
 static bool
-is_marked_local(Oid classid, Oid objid)
+has_label(Oid classid, Oid objid, const char *wanted)
 {
 	ObjectAddress object;
 	char	   *label;
 
 	ObjectAddressSet(object, classid, objid);
 	label = GetSecurityLabel(&object, PLACEMENT_PROVIDER);
-	return label != NULL && strcmp(label, PLACEMENT_LOCAL) == 0;
+	return label != NULL && strcmp(label, wanted) == 0;
+}
+
+static bool
+is_marked_local(Oid classid, Oid objid)
+{
+	return has_label(classid, objid, PLACEMENT_LOCAL);
+}
+
+static bool
+is_server_or_wrapper(const ObjectAddress *object)
+{
+	return object->classId == ForeignServerRelationId || object->classId == ForeignDataWrapperRelationId;
+}
+
+/* For a foreign table or a user mapping, whose row in this cache has the server in this column. */
+static bool
+has_local_server(int cache, AttrNumber column, Oid objid)
+{
+	return !has_label(ForeignServerRelationId, GetSysCacheOid1(cache, column, ObjectIdGetDatum(objid)), LABEL_REPLICATED);
 }
 
 DdlScope
@@ -70,7 +96,9 @@ ddl_relation_scope(Oid relid)
 				return ddl_relation_scope(owner);
 			break;
 		case RELKIND_FOREIGN_TABLE:
-			return DDL_NODE;
+			if (has_local_server(FOREIGNTABLEREL, Anum_pg_foreign_table_ftserver, relid))
+				return DDL_NODE;
+			break;
 		default:
 			break;
 	}
@@ -125,7 +153,11 @@ ddl_object_scope(const ObjectAddress *object)
 
 	if (object->classId == ExtensionRelationId && object->objectId == get_extension_oid("nodedb", true))
 		return DDL_NODE;		/* each node has its own, before there is a cluster */
-	if (object->classId == ForeignServerRelationId || object->classId == ForeignDataWrapperRelationId)
+	if (object->classId == ForeignDataWrapperRelationId && cluster_runs_0_7() && OidIsValid(getExtensionOfObject(object->classId, object->objectId)))
+		return DDL_CLUSTER;
+	if (is_server_or_wrapper(object))
+		return has_label(object->classId, object->objectId, LABEL_REPLICATED) ? DDL_CLUSTER : DDL_NODE;
+	if (object->classId == UserMappingRelationId && has_local_server(USERMAPPINGOID, Anum_pg_user_mapping_umserver, object->objectId))
 		return DDL_NODE;
 	relid = ddl_owning_table(object);
 	if (OidIsValid(relid))
@@ -148,6 +180,13 @@ void
 ddl_mark_local(const ObjectAddress *object)
 {
 	SetSecurityLabel(object, PLACEMENT_PROVIDER, PLACEMENT_LOCAL);
+}
+
+void
+ddl_mark_replicated(const ObjectAddress *object)
+{
+	if (is_server_or_wrapper(object))
+		SetSecurityLabel(object, PLACEMENT_PROVIDER, LABEL_REPLICATED);
 }
 
 void

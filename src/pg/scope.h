@@ -26,5 +26,7 @@ extern Oid ddl_owning_table(const ObjectAddress *object);
 /* Mark an object as node-local, or remove that mark. */
 extern void ddl_mark_local(const ObjectAddress *object);
 extern void ddl_unmark_local(const ObjectAddress *object);
+/* Mark a foreign-data wrapper or a foreign server as replicated. Other objects need no mark. */
+extern void ddl_mark_replicated(const ObjectAddress *object);
 
 #endif

@@ -6,13 +6,14 @@ Nodes are compared at the same applied index, so nothing may write meanwhile.
 """
 import pq
 
-_LOCAL = "SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb' AND objsubid = 0"
+_LOCAL = "SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb' AND objsubid = 0 AND label <> 'replicated'"
 _OURS = "(SELECT oid FROM pg_am WHERE amname = 'nodedb')"
 # relations that are replicated; reading relpages would make the node commit a page mark
 _RELATIONS = """
 SELECT c.oid, relkind, relowner, relreplident, relrowsecurity, relforcerowsecurity, relispartition, reloptions, relam, relacl, relpartbound, reloftype
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE n.nspname NOT IN ('pg_catalog', 'information_schema', 'nodedb') AND n.nspname !~ '^pg_(toast|temp)' AND relpersistence = 'p' AND relkind <> 'f'
+WHERE n.nspname NOT IN ('pg_catalog', 'information_schema', 'nodedb') AND n.nspname !~ '^pg_(toast|temp)' AND relpersistence = 'p'
+AND (relkind <> 'f' OR c.oid IN (SELECT ftrelid FROM pg_foreign_table JOIN pg_seclabel ON objoid = ftserver AND label = 'replicated'))
 AND (relkind <> 'r' OR relam = %s) AND c.oid NOT IN (%s)
 AND NOT EXISTS (SELECT FROM pg_depend d JOIN pg_class o ON o.oid = d.refobjid WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid
 	AND d.refclassid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')

@@ -741,7 +741,7 @@ IN_THE_WAY = (
 	 "CREATE ROLE \"Twin role\" CREATEDB",
 	 "SELECT string_agg(rolname || ' ' || rolbypassrls || ' ' || rolcreatedb, ', ' ORDER BY rolname) || ' ' || (SELECT relowner::regrole FROM pg_class WHERE relname = 'of_twin')"
 	 " FROM pg_roles WHERE rolname LIKE 'Twin%'", "Twin role false true, Twin role_local true false \"Twin role_local\""),
-	("CREATE TABLE of_shape OF shape USING heap; INSERT INTO of_shape VALUES (7, 'ok'); CREATE FOREIGN DATA WRAPPER nothing; CREATE SERVER nowhere FOREIGN DATA WRAPPER nothing;"
+	("CREATE TABLE of_shape OF shape USING heap; INSERT INTO of_shape VALUES (7, 'ok'); SET LOCAL nodedb.replicate_ddl = off; CREATE FOREIGN DATA WRAPPER nothing; CREATE SERVER nowhere FOREIGN DATA WRAPPER nothing;"
 	 " CREATE FOREIGN TABLE abroad (m feeling_2) SERVER nowhere", "DROP TYPE shape; DROP TYPE feeling_2",
 	 "SELECT a || ' ' || pg_typeof(m) || ' ' || (SELECT atttypid::regtype FROM pg_attribute WHERE attrelid = 'abroad'::regclass AND attname = 'm') FROM of_shape", "7 text text"),
 )

@@ -178,11 +178,9 @@ def report_and_refusals(c):
     report = c.execute(1, "SELECT outcome, object FROM nodedb.adoption_report(%s) "
                        "WHERE database IS DISTINCT FROM 'nodedb'" % LOCAL)
     equal(report, [("local", "tablespace spare"),
-                   ("refused", "table public.mixed"), ("refused", "table public.by_enum"),
+                   ("refused", "table public.by_enum"),
                    ("rewritten", "table public.cache (8192 bytes)"),
-                   ("local", "foreign table public.mixed0"),
-                   ("local", "foreign table public.remote"),
-                   ("local", "view public.over_remote"), ("local", "server far"),
+                   ("limited", "server far"),
                    ("limited", "setting default_table_access_method"), ("local", "database")])
     before = dump_all(c)
     assert "table public.by_enum" in fails("0A000", adopt, c).detail
@@ -305,7 +303,9 @@ def joining_server_gets_everything(c):
         same_everywhere(c, *TABLES, database=database)
         equal(c.execute(1, "SELECT count, encode(lo_get(4711), 'escape') FROM total",
                         database=database), [("21", "new")])
-        c.execute(1, "COMMENT ON VIEW over_remote IS 'local'", database=database)
+        c.execute(1, "CREATE VIEW later AS TABLE over_remote UNION ALL TABLE remote;"
+                     " ALTER SERVER far VERSION '2'", database=database)
+        equal(c.value(2, "SELECT srvversion FROM pg_foreign_server", database=database), "2")
     same_everywhere(c, "cache")
     equal([c.value(node, "SELECT nextval('ring')") for node in (1, 2, 1, 2)], list("1231"))
     for database in ("postgres", "template1"):

@@ -11,12 +11,15 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..
 os.environ["NODEDB_RELEASED"] = "0.6"
 import released  # noqa: E402
 from harness import equal, fails, long_program, main, same_everywhere, setup, test  # noqa: E402
+from harness import needs  # noqa: E402
 from scenario import make, same_schema  # noqa: E402
 
 long_program()
 setup(nodes=3, scope="server", programs=released.for_this_test(), conf=[released.PRELOAD])
 
 GRANTED = "SELECT count(*) FROM pg_proc WHERE proacl::text ~ 'granted=X'"
+FOREIGN = ("CREATE SERVER files FOREIGN DATA WRAPPER file_fdw;"
+           " CREATE FOREIGN TABLE echo (a int) SERVER files OPTIONS (program 'echo %d')")
 
 
 def upgrade(c, node):
@@ -76,6 +79,17 @@ def all_databases_share_one_schema_lock(c):
 
 
 @test
+def foreign_servers_are_node_local(c):
+    if c.servers[1].programs != released.BIN:
+        upgrade(c, 1)
+    make(c, "CREATE EXTENSION file_fdw")
+    for node in (1, 2):
+        c.execute(node, FOREIGN % node)
+    equal([c.value(node, "SELECT count(*) FROM pg_foreign_server") for node in c], list("110"))
+
+
+@test
+@needs(event_triggers_change_nothing_during_a_script)
 def the_script_succeeds_after_the_upgrade(c):
     upgrade(c, 2)
     upgrade(c, 3)
@@ -83,6 +97,18 @@ def the_script_succeeds_after_the_upgrade(c):
     counts = {c.value(node, GRANTED) for node in c}
     assert len(counts) == 1 and counts != {"0"}, counts
     same_schema(c)
+
+
+@test
+@needs(foreign_servers_are_node_local, the_script_succeeds_after_the_upgrade)
+def old_foreign_servers_stay_node_local(c):
+    c.execute(2, "ALTER SERVER files VERSION '2'; ALTER FOREIGN TABLE echo RENAME a TO b")
+    fails("0A000", c.execute, 2, "CREATE VIEW of_echo AS TABLE echo")
+    c.execute(1, "DROP SERVER files CASCADE")
+    equal(c.value(2, "SELECT b FROM echo"), "2")
+    c.execute(1, FOREIGN % 7)
+    equal([c.value(node, "TABLE echo") for node in c], list("777"))
+    equal(c.value(2, "TABLE echo_local"), "2")
 
 
 main()

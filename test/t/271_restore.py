@@ -26,7 +26,9 @@ CREATE VIEW joined AS SELECT m, a FROM before, parts;
 CREATE SCHEMA mine; CREATE TABLE mine.note AS SELECT 5 AS a;
 CREATE FUNCTION mine.two() RETURNS int RETURN 2;
 CREATE FOREIGN DATA WRAPPER wrapper; CREATE SERVER server FOREIGN DATA WRAPPER wrapper;
-CREATE FOREIGN TABLE abroad (a int) SERVER server; CREATE VIEW of_abroad AS TABLE abroad"""
+CREATE FOREIGN TABLE abroad (a int) SERVER server; CREATE VIEW of_abroad AS TABLE abroad;
+CREATE TABLE spread (a int) PARTITION BY LIST (a);
+CREATE FOREIGN TABLE spread_1 PARTITION OF spread DEFAULT SERVER server"""
 
 
 def run(program, *arguments, script=None, settings=""):
@@ -150,7 +152,7 @@ def dump_of_an_earlier_release_is_restored_whole(c):
     equal(tables(c, "earlier"), ["before:nodedb item:nodedb parts_1:nodedb"] * 2)
     equal(c.execute(2, "TABLE joined", database="earlier"), [("ok", "1")])
     equal([c.value(i, "SELECT to_regclass('of_abroad')", database="earlier") for i in c],
-          ["of_abroad", None])
+          ["of_abroad"] * 2)
 
 
 @test

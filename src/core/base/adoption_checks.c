@@ -27,8 +27,8 @@ const AdoptionCheck adoption_checks[] = {
 	 "until other nodes have joined. To accept that, clear the setting and reload the "
 	 "configuration."},
 	{"refused", false, DESCRIBE "pg_catalog.pg_class c WHERE " IS_ORDINARY " AND " IS_LOCAL,
-	 "It has a partition, a child or a dependency that cannot be replicated, such as a foreign "
-	 "table. Remove that link."},
+	 "It has a partition, a child or a dependency that cannot be replicated, such as a table with "
+	 "its own access method. Remove that link."},
 	{"refused", false, DESCRIBE "pg_catalog.pg_class c, given WHERE c.oid = ANY (hashed_by_oid)",
 	 "It is partitioned by the hash of a type, such as an enum, whose hash values can differ "
 	 "between nodes. Partition it by LIST, or by the hash of another type."},
@@ -63,10 +63,10 @@ const AdoptionCheck adoption_checks[] = {
 	 " 'procedure') AND NOT EXISTS (SELECT FROM pg_catalog.pg_class c"
 	 " WHERE c.tableoid = classid AND c.oid = objid AND (c.relpersistence = 't' OR " IS_ORDINARY
 	 "))",
-	 "It is a foreign table or has its own access method, or it depends on such a table. Other "
-	 "nodes do not get it."},
-	{"local", false, DESCRIBE "pg_catalog.pg_foreign_server c",
-	 "Foreign servers are not replicated. Create it on each node that needs it."},
+	 "It has its own access method, or depends on a table that has. Other nodes do not get it."},
+	{"limited", false, DESCRIBE "pg_catalog.pg_foreign_server c",
+	 "Every node will use it with the same options, so its address or its files must be valid on "
+	 "all nodes."},
 	{"local", false, DESCRIBE "pg_catalog.pg_extension c WHERE extname = 'pg_cron'",
 	 "Each node has its own jobs. The existing jobs keep running on this node."},
 	{"local", true, DESCRIBE "pg_catalog.pg_subscription c",

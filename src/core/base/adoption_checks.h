@@ -22,8 +22,7 @@
 	"WITH RECURSIVE local (classid, objid) AS ("                                                   \
 	" SELECT c.tableoid, c.oid FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_am a"            \
 	" ON a.oid = c.relam"                                                                          \
-	" WHERE c.relpersistence <> 't' AND (c.relkind = 'f'"                                          \
-	"  OR c.relkind = 'r' AND a.amname NOT IN ('heap', 'nodedb'))"                                 \
+	" WHERE c.relpersistence <> 't' AND c.relkind = 'r' AND a.amname NOT IN ('heap', 'nodedb')"    \
 	" AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d"                                          \
 	"  WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')"                      \
 	" UNION SELECT next.* FROM local l, LATERAL ("                                                 \

@@ -52,7 +52,9 @@ bool xid_function_reads_this_node(Oid function)
 
 bool xid_table_is_replicated(Oid relid)
 {
-	return get_rel_relkind(relid) != RELKIND_VIEW && ddl_relation_scope(relid) == DDL_CLUSTER &&
+	return get_rel_relkind(relid) != RELKIND_VIEW &&
+		   get_rel_relkind(relid) != RELKIND_FOREIGN_TABLE &&
+		   ddl_relation_scope(relid) == DDL_CLUSTER &&
 		   get_rel_namespace(relid) != nodedb_schema_oid();
 }
 

@@ -65,7 +65,8 @@ static List *find_bounds(Node *stmt)
 	List *bounds = NIL;
 	ListCell *cell;
 
-	if (IsA(stmt, CreateStmt) && ((CreateStmt *) stmt)->partbound != NULL)
+	if ((IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt)) &&
+		((CreateStmt *) stmt)->partbound != NULL)
 		return add_specification(NIL, ((CreateStmt *) stmt)->partbound,
 								 linitial(((CreateStmt *) stmt)->inhRelations),
 								 AccessExclusiveLock);

@@ -159,7 +159,7 @@ static void confirm_places(const RunningCommand *running)
 static bool needs_rows(const Node *stmt)
 {
 	return IsA(stmt, AlterTableStmt) || IsA(stmt, IndexStmt) || IsA(stmt, AlterDomainStmt) ||
-		   IsA(stmt, CreateStmt) || IsA(stmt, ReindexStmt);
+		   IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt) || IsA(stmt, ReindexStmt);
 }
 
 static void send_command(RunningCommand *running, bool early)

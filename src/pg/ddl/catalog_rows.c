@@ -45,11 +45,9 @@
 #include "utils/lsyscache.h"
 
 /* Catalogs that no replicated command writes. */
-static const char *const local_catalogs[] = {
-	"pg_foreign_data_wrapper", "pg_foreign_server",	  "pg_foreign_table",
-	"pg_replication_origin",   "pg_statistic",		  "pg_statistic_ext_data",
-	"pg_subscription",		   "pg_subscription_rel", "pg_tablespace",
-	"pg_user_mapping"};
+static const char *const local_catalogs[] = {"pg_replication_origin", "pg_statistic",
+											 "pg_statistic_ext_data", "pg_subscription",
+											 "pg_subscription_rel",	  "pg_tablespace"};
 
 /* Columns in which each node has its own values. */
 static const char *const local_columns[] = {
@@ -78,6 +76,7 @@ static const struct
 	{"pg_depend", "objid", InvalidOid, "classid"},
 	{"pg_description", "objoid", InvalidOid, "classoid"},
 	{"pg_enum", "enumtypid", TypeRelationId},
+	{"pg_foreign_table", "ftrelid", RelationRelationId},
 	{"pg_index", "indrelid", RelationRelationId},
 	{"pg_inherits", "inhrelid", RelationRelationId},
 	{"pg_init_privs", "objoid", InvalidOid, "classoid"},

@@ -2,7 +2,7 @@
  * classify.c: whom a utility command concerns, and which replicated relations it locks.
  *
  * One function per shape of command, one table that says which shape a command has. A command that names objects concerns whom they concern; one that
- * names none, or makes a new one, concerns every node unless it is a matter of the node: foreign data, tablespaces, databases, subscriptions,
+ * names none, or makes a new one, concerns every node unless it is a matter of the node: tablespaces, databases, subscriptions,
  * maintenance.
  *
  * Invariants:
@@ -15,11 +15,13 @@
 #include "privileges.h"
 #include "access_method.h"
 #include "ddl_internal.h"
+#include "foreign_data.h"
 #include "index_maintenance.h"
 #include "dependents.h"
 #include "ddl/role/roles.h"
 #include "unlogged.h"
 
+#include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "util/catalog_scan.h"
 
@@ -90,7 +92,7 @@ add_relation(DdlCommand *c, Oid relid)
 		relkind = get_rel_relkind(relid);
 	}
 	add_named(c, RelationRelationId, relid);
-	if (relkind != RELKIND_RELATION && relkind != RELKIND_PARTITIONED_TABLE)
+	if (relkind != RELKIND_RELATION && relkind != RELKIND_PARTITIONED_TABLE && relkind != RELKIND_FOREIGN_TABLE)
 	{
 		c->relations = lappend_oid(c->relations, relid);
 		return;
@@ -354,13 +356,12 @@ add_referenced(DdlCommand *c, Node *element)
 		}
 }
 
+/* For a new table whose scope is known. */
 static void
-classify_create_table(DdlCommand *c)
+add_linked_tables(DdlCommand *c, CreateStmt *stmt)
 {
-	CreateStmt *stmt = castNode(CreateStmt, c->stmt);
 	ListCell   *lc;
 
-	c->scope = ddl_create_scope(stmt->relation, ddl_new_table_method(stmt));
 	if (c->scope != DDL_CLUSTER)
 	{
 		foreach(lc, stmt->inhRelations)
@@ -384,6 +385,33 @@ classify_create_table(DdlCommand *c)
 	}
 	foreach(lc, stmt->constraints)
 		add_referenced(c, lfirst(lc));
+}
+
+static void
+classify_create_table(DdlCommand *c)
+{
+	CreateStmt *stmt = castNode(CreateStmt, c->stmt);
+
+	c->scope = ddl_create_scope(stmt->relation, ddl_new_table_method(stmt));
+	add_linked_tables(c, stmt);
+}
+
+static void
+classify_foreign_table(DdlCommand *c)
+{
+	CreateStmt *stmt = &castNode(CreateForeignTableStmt, c->stmt)->base;
+
+	foreign_data_classify(c);
+	if (c->scope == DDL_PASS)
+		return;
+	if (!nodedb_replicate_ddl && stmt->inhRelations == NIL)
+		c->scope = DDL_NODE;
+	if (is_temporary(stmt->relation) ||
+		(stmt->inhRelations != NIL && ddl_relation_scope(RangeVarGetRelid(linitial(stmt->inhRelations), NoLock, true)) == DDL_NODE))
+		c->scope = DDL_NODE;
+	add_linked_tables(c, stmt);
+	if (c->scope == DDL_CLUSTER && c->call->context == PROCESS_UTILITY_SUBCOMMAND)
+		c->text = foreign_data_imported_text(c);
 }
 
 static void
@@ -508,6 +536,17 @@ classify_new_object(DdlCommand *c)
 
 /* ---- commands on one relation ---- */
 
+/*
+ * A dump does not say that a server was node-local, so the foreign partition of a node-local table is restored on every node. It has no rows that could
+ * differ, so the restore, which turns check_function_bodies off, may attach it on this node.
+ */
+static bool
+links_restored_foreign_table(const DdlCommand *c, const AlterTableCmd *cmd)
+{
+	return c->scope == DDL_NODE && (cmd->subtype == AT_DetachPartition || !check_function_bodies) &&
+		get_rel_relkind(RangeVarGetRelid(((PartitionCmd *) cmd->def)->name, NoLock, true)) == RELKIND_FOREIGN_TABLE;
+}
+
 static void
 classify_alter_table(DdlCommand *c)
 {
@@ -533,6 +572,8 @@ classify_alter_table(DdlCommand *c)
 			add_referenced(c, cmd->def);
 		else if (cmd->subtype == AT_AttachPartition || cmd->subtype == AT_DetachPartition)
 		{
+			if (links_restored_foreign_table(c, cmd))
+				continue;
 			check_parent(((PartitionCmd *) cmd->def)->name, c->scope);
 			(void) add_range(c, ((PartitionCmd *) cmd->def)->name);
 			add_foreign_key_partners(c, relid);
@@ -654,6 +695,14 @@ classify_truncate(DdlCommand *c)
 	by_found(c);
 	if (c->scope == DDL_CLUSTER && castNode(TruncateStmt, c->stmt)->behavior == DROP_CASCADE)
 		add_referencing(c);
+	/* A replay of the text would empty the foreign table again. */
+	foreach(lc, c->relations)
+		if (get_rel_relkind(lfirst_oid(lc)) == RELKIND_FOREIGN_TABLE)
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot truncate foreign table \"%s\" in this session", get_rel_name(lfirst_oid(lc))),
+					 errdetail("Cluster locks or the replication of schema changes are not in use."),
+					 errhint("Set nodedb.replicate_ddl = on, or use DELETE.")));
 }
 
 /* ---- commands on objects of any kind ---- */
@@ -665,13 +714,9 @@ is_node_kind(ObjectType type)
 	switch (type)
 	{
 		case OBJECT_DATABASE:
-		case OBJECT_FDW:
-		case OBJECT_FOREIGN_SERVER:
-		case OBJECT_FOREIGN_TABLE:
 		case OBJECT_LARGEOBJECT:
 		case OBJECT_SUBSCRIPTION:
 		case OBJECT_TABLESPACE:
-		case OBJECT_USER_MAPPING:
 			return true;
 		default:
 			return false;
@@ -688,6 +733,7 @@ is_relation_kind(ObjectType type)
 		case OBJECT_SEQUENCE:
 		case OBJECT_VIEW:
 		case OBJECT_MATVIEW:
+		case OBJECT_FOREIGN_TABLE:
 			return true;
 		default:
 			return false;
@@ -1070,15 +1116,15 @@ static const struct
 	{T_AlterObjectDependsStmt, classify_alter_object},
 	{T_SecLabelStmt, classify_label},
 	{T_CallStmt, classify_call},
-	{T_CreateFdwStmt, classify_node},
-	{T_AlterFdwStmt, classify_node},
-	{T_CreateForeignServerStmt, classify_node},
-	{T_AlterForeignServerStmt, classify_node},
-	{T_CreateForeignTableStmt, classify_node},
-	{T_ImportForeignSchemaStmt, classify_node},
-	{T_CreateUserMappingStmt, classify_node},
-	{T_AlterUserMappingStmt, classify_node},
-	{T_DropUserMappingStmt, classify_node},
+	{T_CreateFdwStmt, foreign_data_classify},
+	{T_AlterFdwStmt, foreign_data_classify},
+	{T_CreateForeignServerStmt, foreign_data_classify},
+	{T_AlterForeignServerStmt, foreign_data_classify},
+	{T_CreateForeignTableStmt, classify_foreign_table},
+	{T_ImportForeignSchemaStmt, foreign_data_classify},
+	{T_CreateUserMappingStmt, foreign_data_classify},
+	{T_AlterUserMappingStmt, foreign_data_classify},
+	{T_DropUserMappingStmt, foreign_data_classify},
 	{T_CreatePublicationStmt, classify_publication},
 	{T_AlterPublicationStmt, classify_publication},
 	{T_CreateSubscriptionStmt, classify_node},

@@ -456,6 +456,7 @@ static bool changes_only_tables_and_names(const DdlCommand *c)
 		case T_CreateDomainStmt:
 		case T_CreateEnumStmt:
 		case T_CreateSeqStmt:
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 		case T_CreateTableAsStmt:
 			return true;

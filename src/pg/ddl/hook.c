@@ -12,6 +12,7 @@
  *
  * Invariants:
  * 1. A part of another command (PROCESS_UTILITY_SUBCOMMAND) is never looked at: its whole is. Commands run by functions are wholes of their own.
+ *    So are those that IMPORT FOREIGN SCHEMA generates.
  * 2. A command that fails leaves no record: the (sub)transaction that it aborts cuts it from the write set.
  * 3. Commands of one node that write flush WAL at commit (session_note_local_write): no log would replay them.
  */
@@ -24,6 +25,7 @@
 #include "extension_script.h"
 #include "extension_update.h"
 #include "folding.h"
+#include "foreign_data.h"
 #include "gather.h"
 #include "grant_locks.h"
 #include "index_digest.h"
@@ -122,7 +124,9 @@ ddl_global_key(void)
 static bool
 is_active(const UtilityCall *call)
 {
-	return nodedb_shared != NULL && !apply_active && call->context != PROCESS_UTILITY_SUBCOMMAND && !IsParallelWorker() &&
+	bool		is_whole = call->context != PROCESS_UTILITY_SUBCOMMAND || IsA(call->pstmt->utilityStmt, CreateForeignTableStmt);
+
+	return nodedb_shared != NULL && !apply_active && is_whole && !IsParallelWorker() &&
 		IsNormalProcessingMode() && !IsAbortedTransactionBlockState() && pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
 		!creating_extension && databases_current_is_replicated() && OidIsValid(nodedb_am_oid());
 }
@@ -329,6 +333,7 @@ run_local(UtilityCall *call, DdlCommand *c)
 		(void) set_config_option("default_table_access_method", "heap", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	}
 	run_on_files(call);
+	foreign_data_warn_of_local(c->stmt);
 	if (level > 0)
 		AtEOXact_GUC(true, level);
 	ddl_subscription_changed(c->stmt);

@@ -23,6 +23,8 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_conversion.h"
+#include "catalog/pg_foreign_data_wrapper.h"
+#include "catalog/pg_foreign_server.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_statistic_ext.h"
@@ -72,6 +74,8 @@ static const struct
 	{ProcedureRelationId, "ROUTINE"},
 	{CollationRelationId, "COLLATION"},
 	{ConversionRelationId, "CONVERSION"},
+	{ForeignDataWrapperRelationId, "FOREIGN DATA WRAPPER"},
+	{ForeignServerRelationId, "SERVER"},
 	{PublicationRelationId, "PUBLICATION"},
 	{StatisticExtRelationId, "STATISTICS"},
 	{TSConfigRelationId, "TEXT SEARCH CONFIGURATION"},
@@ -111,8 +115,11 @@ static bool is_free(const Renamed *r, const char *name)
 										  schema) &&
 				   !SearchSysCacheExists3(COLLNAMEENCNSP, CStringGetDatum(name),
 										  Int32GetDatum(GetDatabaseEncoding()), schema);
+		case ForeignDataWrapperRelationId:
+		case ForeignServerRelationId:
 		case PublicationRelationId:
-			return !SearchSysCacheExists1(PUBLICATIONNAME, CStringGetDatum(name));
+			return !SearchSysCacheExists1(get_object_catcache_name(r->object.classId),
+										  CStringGetDatum(name));
 		default:
 			return !SearchSysCacheExists2(get_object_catcache_name(r->object.classId),
 										  CStringGetDatum(name), schema);

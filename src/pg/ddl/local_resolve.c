@@ -193,7 +193,9 @@ static void resolve_conflict(const ObjectAddress *object)
 		ObjectAddressSet(whole, RelationRelationId, ddl_owning_table(object));
 	if (is_view(&whole))
 		drop_object(&whole);
-	else if (object->classId != RelationRelationId)
+	else if (object->classId != RelationRelationId ||
+			 (object->objectSubId == 0 &&
+			  get_rel_relkind(object->objectId) == RELKIND_FOREIGN_TABLE))
 		drop_object(object);
 	else if (object->objectSubId > 0 &&
 			 (column = get_attname(object->objectId, object->objectSubId, true)) != NULL)

@@ -165,6 +165,7 @@ static bool may_drop(const DdlCommand *c, const DropStmt *stmt)
 			case OBJECT_SEQUENCE:
 			case OBJECT_VIEW:
 			case OBJECT_MATVIEW:
+			case OBJECT_FOREIGN_TABLE:
 				if (!may_drop_relation((List *) object))
 					return false;
 				break;
@@ -288,6 +289,7 @@ bool ddl_may_reserve(DdlCommand *c)
 	{
 		case T_AlterTableStmt:
 			return may_alter_table(c, (AlterTableStmt *) stmt);
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			return owns_all(((CreateStmt *) stmt)->inhRelations) &&
 				   may_lock_all(c->checked, ACL_REFERENCES);

@@ -163,6 +163,7 @@ static void add_node(ReadLocks *locks, Node *node)
 			foreach (cell, (List *) node)
 				add_node(locks, lfirst(cell));
 			break;
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			add_node(locks, (Node *) ((CreateStmt *) node)->tableElts);
 			break;

@@ -165,6 +165,7 @@ ddl_refuse_alone(DdlCommand *c)
 		return;
 	switch (nodeTag(c->stmt))
 	{
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 		case T_TruncateStmt:
 		case T_SecLabelStmt:
@@ -175,7 +176,8 @@ ddl_refuse_alone(DdlCommand *c)
 			unsafe = ((CreateTableAsStmt *) c->stmt)->objtype == OBJECT_TABLE;
 			break;
 		case T_AlterTableStmt:
-			unsafe = ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TABLE;
+			unsafe = ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TABLE ||
+				(((AlterTableStmt *) c->stmt)->objtype == OBJECT_FOREIGN_TABLE && list_length(c->relations) > 1);
 			break;
 		case T_RenameStmt:
 		case T_AlterObjectSchemaStmt:

@@ -135,6 +135,15 @@ make_local(Node *stmt)
 			break;
 		case T_AlterExtensionStmt:
 			return !ddl_extension_is_newer((AlterExtensionStmt *) stmt);
+		case T_CreateForeignServerStmt:
+			((CreateForeignServerStmt *) stmt)->if_not_exists = false;	/* a node-local server must give up the name */
+			break;
+		case T_CreateUserMappingStmt:
+			((CreateUserMappingStmt *) stmt)->if_not_exists = !apply_prepares;	/* a node-local mapping cannot be renamed */
+			break;
+		case T_DropUserMappingStmt:
+			((DropUserMappingStmt *) stmt)->missing_ok = true;
+			break;
 		case T_DropRoleStmt:
 			((DropRoleStmt *) stmt)->missing_ok = true;
 			break;

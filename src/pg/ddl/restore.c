@@ -308,7 +308,7 @@ static bool may_depend_on_local_objects(Node *stmt)
 {
 	return dump_has_local_objects && is_restoring() && nodedb_replicate_ddl && superuser() &&
 		   (IsA(stmt, ViewStmt) || IsA(stmt, CreateFunctionStmt) || IsA(stmt, CreateDomainStmt) ||
-			IsA(stmt, CompositeTypeStmt) ||
+			IsA(stmt, CompositeTypeStmt) || IsA(stmt, CreateForeignTableStmt) ||
 			(IsA(stmt, CreateTableAsStmt) &&
 			 ((CreateTableAsStmt *) stmt)->objtype == OBJECT_MATVIEW));
 }

@@ -218,7 +218,7 @@ static List *generated_columns(const Node *stmt)
 	List *columns = NIL;
 	const ListCell *cell;
 
-	if (!IsA(stmt, CreateStmt))
+	if (!IsA(stmt, CreateStmt) && !IsA(stmt, CreateForeignTableStmt))
 		return NIL;
 	foreach (cell, ((const CreateStmt *) stmt)->tableElts)
 	{

@@ -563,7 +563,7 @@ ddl_rewrite_look(DdlCommand *c)
 	Survey		s = {.command = c, .has_results = cluster_runs_0_7()};
 	ListCell   *lc;
 
-	if (!IsA(c->stmt, AlterTableStmt) || (stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_TYPE))
+	if (!IsA(c->stmt, AlterTableStmt) || (stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_FOREIGN_TABLE && stmt->objtype != OBJECT_TYPE))
 		return;
 	foreach(lc, stmt->cmds)
 	{

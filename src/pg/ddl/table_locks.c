@@ -98,6 +98,7 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 			return ShareLock;
 		case T_AlterTableStmt:
 			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
+		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			return ((CreateStmt *) c->stmt)->partbound != NULL ? mode : ShareRowExclusiveLock;
 		case T_CreateTrigStmt:

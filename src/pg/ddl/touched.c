@@ -76,6 +76,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
 		names_note_created(classid, objid);
+	if (access == OAT_POST_CREATE && (apply_active || ddl_is_running()) && !creating_extension)
+		ddl_mark_replicated(&(ObjectAddress) {classid, objid, 0});
 	if (classid == RelationRelationId && subid == 0)
 		index_unshared_object_access(access, objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
@@ -265,7 +267,7 @@ finish_node(DdlCommand *c)
 			relkind = get_rel_relkind(object->objectId);
 			if (object->objectSubId != 0 || get_rel_persistence(object->objectId) != RELPERSISTENCE_PERMANENT ||
 				(relkind != RELKIND_VIEW && relkind != RELKIND_MATVIEW && relkind != RELKIND_SEQUENCE &&
-				 relkind != RELKIND_PARTITIONED_TABLE && relkind != RELKIND_COMPOSITE_TYPE))
+				 relkind != RELKIND_PARTITIONED_TABLE && relkind != RELKIND_COMPOSITE_TYPE && relkind != RELKIND_FOREIGN_TABLE))
 				continue;		/* tables say it by their access method */
 		}
 		else if (OidIsValid(ddl_owning_table(object)) || IsSharedRelation(object->classId) || is_row_type_of_table(object))

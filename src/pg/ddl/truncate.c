@@ -60,7 +60,7 @@ typedef struct Targets
 	Node *stmt;
 	List *relids;	  /* the replicated relations, in the order in which PostgreSQL locks them */
 	List *sequences;  /* the replicated sequences that it restarts */
-	bool has_storage; /* one of them has rows of its own */
+	bool has_storage; /* it empties a replicated relation or a foreign table */
 	bool has_local;	  /* it also names a permanent node-local relation */
 	bool fails;		  /* PostgreSQL is going to refuse it */
 	int recorded;	  /* the number of relids that have their records */
@@ -173,7 +173,10 @@ static Targets find_targets(Node *stmt)
 	{
 		if (!nodedb_pg_class(lfirst_oid(cell), &form))
 			continue;
-		if (ddl_relation_scope(form.oid) == DDL_CLUSTER)
+		/* Only the origin truncates a foreign table, so it gets no record. */
+		if (form.relkind == RELKIND_FOREIGN_TABLE && ddl_relation_scope(form.oid) == DDL_CLUSTER)
+			targets.has_storage = true;
+		else if (ddl_relation_scope(form.oid) == DDL_CLUSTER)
 		{
 			targets.relids = lappend_oid(targets.relids, form.oid);
 			targets.has_storage |= form.relkind != RELKIND_PARTITIONED_TABLE;
@@ -182,7 +185,7 @@ static Targets find_targets(Node *stmt)
 			targets.has_local |= form.relpersistence == RELPERSISTENCE_PERMANENT;
 	}
 	if (IsA(stmt, TruncateStmt) && ((TruncateStmt *) stmt)->restart_seqs)
-		targets.sequences = find_restarted(targets.relids);
+		targets.sequences = find_restarted(all);
 	return targets;
 }
 

@@ -238,7 +238,7 @@ begin_table(AlterTableStmt *stmt, DdlTrust *t, bool shipped, bool has_results)
 	List	   *cmds = NIL;
 	ListCell   *lc;
 
-	t->relid = stmt->objtype != OBJECT_TABLE ? InvalidOid :
+	t->relid = stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_FOREIGN_TABLE ? InvalidOid :
 		RangeVarGetRelid(stmt->relation, AlterTableGetLockLevel(stmt->cmds), stmt->missing_ok);
 	if (!OidIsValid(t->relid))
 		return true;

@@ -166,7 +166,8 @@ static bool adds_partition(const Node *stmt)
 		return linitial_node(AlterTableCmd, ((const AlterTableStmt *) stmt)->cmds)->subtype ==
 			   AT_AttachPartition;
 	return IsA(stmt, CreateSchemaStmt) ||
-		   (IsA(stmt, CreateStmt) && ((const CreateStmt *) stmt)->partbound != NULL);
+		   ((IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt)) &&
+			((const CreateStmt *) stmt)->partbound != NULL);
 }
 
 /* A query scans with the active snapshot, and a validation takes a new one. */

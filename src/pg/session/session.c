@@ -241,7 +241,8 @@ note_relations(QueryDesc *query)
 		if (rte->rtekind != RTE_RELATION || rte->relid < FirstNormalObjectId)
 			continue;
 		/* No rows of theirs are replicated one by one, but a schema change waits for these locks as well. */
-		if (rte->relkind == RELKIND_VIEW || rte->relkind == RELKIND_MATVIEW || rte->relkind == RELKIND_PARTITIONED_TABLE)
+		if (rte->relkind == RELKIND_VIEW || rte->relkind == RELKIND_MATVIEW || rte->relkind == RELKIND_PARTITIONED_TABLE ||
+			rte->relkind == RELKIND_FOREIGN_TABLE)
 		{
 			session_announce();
 			writeset_relation_lock(rte->relid, rte->rellockmode);

@@ -478,6 +478,15 @@ List *ddl_roles_named(Node *stmt)
 			foreach (lc, ((CreateSchemaStmt *) stmt)->schemaElts)
 				names = list_concat_unique(names, ddl_roles_named(lfirst(lc)));
 			break;
+		case T_CreateUserMappingStmt:
+			add_spec(&names, ((CreateUserMappingStmt *) stmt)->user);
+			break;
+		case T_AlterUserMappingStmt:
+			add_spec(&names, ((AlterUserMappingStmt *) stmt)->user);
+			break;
+		case T_DropUserMappingStmt:
+			add_spec(&names, ((DropUserMappingStmt *) stmt)->user);
+			break;
 		case T_CreatePolicyStmt:
 			add_specs(&names, ((CreatePolicyStmt *) stmt)->roles);
 			break;

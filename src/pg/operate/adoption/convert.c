@@ -24,6 +24,8 @@
 
 #include "access/xact.h"
 #include "catalog/dependency.h"
+#include "catalog/pg_foreign_data_wrapper.h"
+#include "catalog/pg_foreign_server.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/dbcommands.h"
@@ -242,6 +244,21 @@ static void label_dependents(Oid catalog)
 		catalog, psprintf("%s SELECT objid FROM local WHERE classid = %u", objects_local, catalog));
 }
 
+static void mark_all_replicated(Oid catalog)
+{
+	ListCell *cell;
+
+	foreach (cell, objects_query(psprintf("SELECT oid FROM pg_catalog.%s", get_rel_name(catalog))))
+		ddl_mark_replicated(&(ObjectAddress){catalog, lfirst_oid(cell), 0});
+	CommandCounterIncrement();
+}
+
+static void adopt_foreign_data(void)
+{
+	mark_all_replicated(ForeignDataWrapperRelationId);
+	mark_all_replicated(ForeignServerRelationId);
+}
+
 static void keep_tables_of_cron(void)
 {
 	CreateExtensionStmt *stmt = makeNode(CreateExtensionStmt);
@@ -269,6 +286,7 @@ void convert_prepare(void *arg)
 				  "SELECT c.oid FROM pg_catalog.pg_class c WHERE c.relkind = 'S' AND NOT EXISTS ("
 				  "SELECT FROM pg_catalog.pg_depend d WHERE d.classid = c.tableoid"
 				  " AND d.objid = c.oid AND d.deptype IN ('a', 'i'))");
+	adopt_foreign_data();
 	label_dependents(RelationRelationId);
 	label_dependents(ProcedureRelationId);
 	label_dependents(TypeRelationId);
@@ -313,6 +331,8 @@ void convert_to_nodedb(void *arg)
 	Pass *pass = arg;
 
 	begin_pass();
+	adopt_foreign_data(); /* clients may have created more */
+	commit_step();
 	pgstat_report_activity(STATE_RUNNING, "registering large objects");
 	for (Oid last = InvalidOid; OidIsValid(last = register_large_objects(last));)
 	{

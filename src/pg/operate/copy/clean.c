@@ -29,18 +29,11 @@ static const char drop_local_objects[] =
 	") OR c.relkind = 'p' AND c.relpersistence = 't'\n"
 	"LOOP EXECUTE pg_catalog.format('DROP %s TABLE IF EXISTS %s CASCADE',\n"
 	"CASE t.relkind WHEN 'f' THEN 'FOREIGN' END, t.name); COMMIT; END LOOP;\n"
-	"FOR t IN SELECT srvname FROM pg_catalog.pg_foreign_server s\n"
-	"WHERE " OWN_NOT_IN_EXTENSION(
-		"pg_foreign_server",
-		"s.oid") "\n"
-				 "LOOP EXECUTE pg_catalog.format('DROP SERVER %I CASCADE', t.srvname); END LOOP;\n"
-				 "FOR t IN SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w\n"
-				 "WHERE " OWN_NOT_IN_EXTENSION(
-					 "pg_foreign_data_wrapper",
-					 "w.oid") "\n"
-							  "LOOP EXECUTE pg_catalog.format('DROP FOREIGN DATA WRAPPER %I "
-							  "CASCADE', t.fdwname); END LOOP;\n"
-							  "END$$" END_COMMAND;
+	"FOR t IN SELECT srvname FROM pg_catalog.pg_foreign_server s WHERE " OWN_SERVER "\n"
+	"LOOP EXECUTE pg_catalog.format('DROP SERVER %I CASCADE', t.srvname); END LOOP;\n"
+	"FOR t IN SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_WRAPPER "\n"
+	"LOOP EXECUTE pg_catalog.format('DROP FOREIGN DATA WRAPPER %I CASCADE', t.fdwname); END LOOP;\n"
+	"END$$" END_COMMAND;
 
 /* An object that an earlier drop has taken with it is no longer found. */
 static const char drop_labelled_objects[] =

@@ -61,11 +61,9 @@ static const char local_objects[] =
 	"SELECT pg_catalog.pg_describe_object(c.tableoid, c.oid, 0) FROM pg_catalog.pg_class c "
 	"WHERE c.relpersistence <> 't' AND " OWN_TABLE " "
 	"UNION ALL SELECT pg_catalog.pg_describe_object(s.tableoid, s.oid, 0) "
-	"FROM pg_catalog.pg_foreign_server s WHERE " OWN_NOT_IN_EXTENSION(
-		"pg_foreign_server",
-		"s.oid") " UNION ALL SELECT pg_catalog.pg_describe_object(w.tableoid, w.oid, 0) "
-				 "FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_NOT_IN_EXTENSION(
-					 "pg_foreign_data_wrapper", "w.oid");
+	"FROM pg_catalog.pg_foreign_server s WHERE " OWN_SERVER " "
+	"UNION ALL SELECT pg_catalog.pg_describe_object(w.tableoid, w.oid, 0) "
+	"FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_WRAPPER;
 
 /*
  * Temporary schemas remain after their sessions end, but are no reason to refuse a copy. Users cannot

@@ -77,8 +77,20 @@ extern char *own_export_objects(const CopiedDatabase *database);
 #define OWN_NOT_IN_EXTENSION(catalog, oid)                                                         \
 	"NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = 'pg_catalog." catalog        \
 	"'::pg_catalog.regclass AND d.objid = " oid " AND d.deptype IN ('e', 'i'))"
+#define OWN_HAS_LABEL(catalog, oid, label)                                                         \
+	"EXISTS (SELECT FROM pg_catalog.pg_seclabel l WHERE l.classoid = 'pg_catalog." catalog         \
+	"'::pg_catalog.regclass AND l.objoid = " oid                                                   \
+	" AND l.provider = 'nodedb' AND l.label = '" label "')"
+#define OWN_FOREIGN(catalog, oid)                                                                  \
+	OWN_NOT_IN_EXTENSION(catalog, oid) " AND NOT " OWN_HAS_LABEL(catalog, oid, "replicated")
+#define OWN_SERVER OWN_FOREIGN("pg_foreign_server", "s.oid")
+#define OWN_WRAPPER OWN_FOREIGN("pg_foreign_data_wrapper", "w.oid")
+#define OWN_FOREIGN_TABLE                                                                          \
+	"c.oid IN (SELECT f.ftrelid FROM pg_catalog.pg_foreign_table f "                               \
+	"WHERE NOT " OWN_HAS_LABEL("pg_foreign_server", "f.ftserver", "replicated") ")"
 #define OWN_TABLE                                                                                  \
-	"c.oid >= 16384::pg_catalog.oid AND (c.relkind = 'f' OR c.relkind = 'r' AND "                  \
+	"c.oid >= 16384::pg_catalog.oid AND (c.relkind = 'f' AND (c.relpersistence = 't' "             \
+	"OR " OWN_FOREIGN_TABLE ") OR c.relkind = 'r' AND "                                            \
 	"(c.relpersistence "                                                                           \
 	"<> 'p' OR c.relam NOT IN (SELECT oid FROM pg_catalog.pg_am WHERE amname = 'nodedb'))) "       \
 	"AND " OWN_NOT_IN_EXTENSION("pg_class", "c.oid")
@@ -92,7 +104,8 @@ extern char *own_export_objects(const CopiedDatabase *database);
 	"pg_catalog.pg_identify_object(l.classoid, l.objoid, 0) o "                                    \
 	"WHERE l.provider = 'nodedb' AND l.label = 'local' AND o.type IN ('view', 'materialized "      \
 	"view', "                                                                                      \
-	"'sequence', 'function', 'procedure', 'aggregate', 'type', 'schema', 'publication') "          \
+	"'foreign table', 'sequence', 'function', 'procedure', 'aggregate', 'type', 'schema', "        \
+	"'publication') "                                                                              \
 	"AND o.identity IS NOT NULL "                                                                  \
 	"AND NOT pg_catalog.starts_with(coalesce(o.schema, ''), 'pg_temp') "                           \
 	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = l.classoid "             \

@@ -17,6 +17,7 @@
 
 #include "hooks.h"
 #include "placement.h"
+#include "scope.h"
 #include "state/commit/read_index.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
@@ -265,7 +266,9 @@ static bool has_replicated_rows(Oid relid)
 	ListCell *cell;
 
 	foreach (cell, find_all_inheritors(relid, NoLock, NULL))
-		if (nodedb_relid_is_distributed(lfirst_oid(cell)))
+		if (nodedb_relid_is_distributed(lfirst_oid(cell)) ||
+			(get_rel_relkind(lfirst_oid(cell)) == RELKIND_FOREIGN_TABLE &&
+			 ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER))
 			return true;
 	return get_rel_relkind(relid) == RELKIND_MATVIEW;
 }
