@@ -200,7 +200,11 @@ static bool create_cluster(RestoredServer *restored, int token_file)
 	if (dprintf(token_file, "%s\n", token) < 0)
 		report_warning("could not write the join token, so call nodedb.rotate_token(): %m");
 	free(token);
-	(void) member_await_self(server, deadline_after(READY_SECONDS));
+	/* The old runners' IDs will belong to other nodes, which may not be set up for their work. */
+	if (member_await_self(server, deadline_after(READY_SECONDS)) == EXIT_DONE &&
+		!server_value(server, "UPDATE nodedb.runner_terms SET node = 0, term = term + 1",
+					  NO_PARAMETERS, NULL))
+		report_warning("could not reset nodedb.runners: %s", server->error);
 	return true;
 }
 

@@ -139,8 +139,7 @@ static pid_t start_child(List *command)
 	(void) fflush(NULL);
 	child = fork();
 	if (child < 0)
-		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_RESOURCES),
-						errmsg("could not start pgbackrest: %m")));
+		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("could not start pgbackrest: %m")));
 	if (child > 0)
 		return child;
 	(void) signal(SIGTERM, SIG_DFL);
