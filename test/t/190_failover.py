@@ -515,16 +515,14 @@ def an_update_refuses_a_larger_size_from_another_node(c):
 
 
 @test
-def a_loop_that_has_its_own_bound_can_run(c):
+def only_the_setting_exempts_a_batch(c):
     prepare(c)
     create_uneven_table(c)
     c.execute(1, SIZE)
     with c.connect(2) as session:
         equal(len(session.execute(UNTRACKED + BATCH % (0, 99))), 40)
-        session.execute(f"DO $$BEGIN FOR page IN 1 .. ({SIZE}) LOOP UPDATE paged SET pad = 'done'"
-                        " WHERE ctid < format('(%s,0)', page)::tid; COMMIT; END LOOP; END$$")
-        equal(session.value("SELECT count(*) FROM paged WHERE pad = 'done'"), "40")
-        fails("55000", session.execute, BATCH % (0, 1))
+        fails("55000", session.execute, f"DO $$BEGIN RAISE LOG 'page 0 of %', ({SIZE});"
+              " DELETE FROM paged WHERE ctid < '(1,0)'; END$$")
 
 
 @test

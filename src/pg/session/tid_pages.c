@@ -18,14 +18,12 @@
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/transam.h"
-#include "access/xact.h"
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
@@ -49,10 +47,6 @@ typedef struct Batch
 	List *marks;		 /* the PageMarks that cover the table */
 } Batch;
 
-/* The tables that the client's current statement has measured (invariant 7). */
-static TimestampTz measuring_statement;
-static List *measured_tables = NIL; /* in TopMemoryContext */
-
 /* Tells apart the copies that this node measures over time. A replica that arrives gets a new file. */
 static uint32 identify_copy(Oid relid)
 {
@@ -71,27 +65,6 @@ static bool is_watched(Oid relid)
 {
 	return relid >= FirstNormalObjectId && worker_own_kind() == WORKER_NONE &&
 		   tid_marks_apply_to(relid) && get_rel_namespace(relid) != nodedb_schema_oid();
-}
-
-static List *list_measured_tables(void)
-{
-	if (measuring_statement != GetCurrentStatementStartTimestamp())
-	{
-		list_free(measured_tables);
-		measured_tables = NIL;
-		measuring_statement = GetCurrentStatementStartTimestamp();
-	}
-	return measured_tables;
-}
-
-static void note_measured_table(Oid relid)
-{
-	List *tables = list_measured_tables();
-	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
-
-	if (tables == NIL || llast_oid(tables) != relid)
-		measured_tables = lappend_oid(tables, relid);
-	MemoryContextSwitchTo(caller);
 }
 
 void tid_pages_measured(Oid relid, uint64 pages)
@@ -117,8 +90,6 @@ void tid_pages_measured(Oid relid, uint64 pages)
 	}
 	size_notes_merge(key, pages, Max(epoch, size_notes_run()));
 	page_marks_require(epoch);
-	if (identify_copy(relid) != REMOTE_COPY)
-		note_measured_table(relid);
 }
 
 static List *list_shards(Oid relid)
@@ -415,8 +386,7 @@ void tid_pages_check(const List *relids, bool updates)
 	if (!nodedb_check_page_ranges || !cluster_runs_0_7() || !tid_marks_are_kept())
 		return;
 	foreach (cell, relids)
-		if (!list_member_oid(list_measured_tables(), lfirst_oid(cell)))
-			check_table(lfirst_oid(cell), updates);
+		check_table(lfirst_oid(cell), updates);
 }
 
 /* ---- single tuple IDs ---- */

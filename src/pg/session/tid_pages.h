@@ -21,8 +21,8 @@
  *    have changed and another node has a mark.
  * 6. A batch that updates rows accepts no count of another copy. With a larger bound, the loop would
  *    reach its own new row versions.
- * 7. A function or procedure that has measured the table itself needs no check, and neither does a
- *    session that has turned nodedb.check_page_ranges off.
+ * 7. Only nodedb.check_page_ranges exempts a batch. A size that its own session or function has read
+ *    proves nothing, because it may only serve to show progress.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
