@@ -85,6 +85,28 @@ CREATE FUNCTION holds_all_groups() RETURNS boolean
 COMMENT ON FUNCTION holds_all_groups IS 'Whether this server stores all data groups (internal).';
 REVOKE ALL ON FUNCTION holds_all_groups FROM PUBLIC;
 
+-- ---- subscriptions and pg_cron (src/pg/jobs/README.md) ----
+
+CREATE TABLE subscriptions (id bigint PRIMARY KEY, name name NOT NULL UNIQUE,
+							cluster bigint NOT NULL, last_stream bigint NOT NULL,
+							change jsonb) USING nodedb;
+COMMENT ON TABLE subscriptions IS 'The subscriptions that belong to the cluster (internal).';
+CREATE TABLE subscription_streams (subscription bigint, stream bigint, relation regclass,
+								   lsn pg_lsn NOT NULL DEFAULT '0/0',
+								   attempt bigint NOT NULL DEFAULT 0,
+								   slot_attempt bigint NOT NULL DEFAULT 0,
+								   PRIMARY KEY (subscription, stream)) USING nodedb;
+COMMENT ON TABLE subscription_streams IS 'The progress of the cluster''s subscriptions (internal).';
+CREATE TABLE cron_servers (host text COLLATE "C", port int, last_run timestamptz,
+						   PRIMARY KEY (host, port)) USING nodedb;
+COMMENT ON TABLE cron_servers IS 'The addresses at which pg_cron reaches the nodes (internal).';
+REVOKE ALL ON subscriptions, subscription_streams, cron_servers FROM PUBLIC;
+CREATE FUNCTION share_subscription(name name) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_share_subscription' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION share_subscription IS
+	'Gives a node-local subscription to the cluster, so that it fails over.';
+REVOKE ALL ON FUNCTION share_subscription FROM PUBLIC;
+
 -- ---- ctids (src/pg/session/tid_marks.h) ----
 
 CREATE TABLE ctid_marks (row_type oid, table_name text COLLATE "C", node_id int, version bigint,

@@ -323,4 +323,11 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 /* Whether ALTER SYSTEM accepts a custom setting that the server does not know. */
 #define PG_STORES_UNKNOWN_SETTINGS (PG_VERSION_NUM >= 170000)
 
+/* The flags of walrcv_create_slot(): parameters with the type bool, and arguments without a type. */
+#if PG_VERSION_NUM < 170000
+#define PG_SLOT_FLAGS(type) type temporary, type two_phase
+#else
+#define PG_SLOT_FLAGS(type) type temporary, type two_phase, type failover
+#endif
+
 #endif

@@ -74,6 +74,7 @@ static UtilityHook *const outer_utility_rows[] = {
 static UtilityHook *const inner_utility_rows[] = {
 	drain_exit_utility,			/* ends a drained node's session before a new transaction */
 	restore_utility,			/* adapts or refuses the command before it is recorded */
+	subscription_utility,		/* replicates the result of a command on a subscription */
 	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
 	ddl_utility,				/* reserves and records it, so the rest runs in log order */
 	database_utility,			/* replicates commands on databases */
@@ -162,6 +163,8 @@ static const CallWatcher call_watchers[] = {
 	{read_stable_wants_call, read_stable_wrap_call},
 	/* Refuses writes in an applier's calls. */
 	{replayed_code_wants_call, replayed_code_wrap_call},
+	/* Makes cron.unschedule() delete its row with a statement. */
+	{cron_wants_call, cron_wrap_call},
 	/* Makes pg_relpages() agree with pg_relation_size(). */
 	{sizes_wants_call, sizes_wrap_call},
 	/* Keeps JIT-compiled code from bypassing the redirection of built-in functions. */
@@ -194,6 +197,7 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 	role_local_object_access,		 /* marks roles that are created on this node only */
 	named_objects_object_access,	 /* keeps values that name an object valid */
 	extension_queries_object_access, /* keeps the roles that a script asks for unchanged */
+	subscription_object_access,		 /* notes calls of pg_replication_origin_advance() */
 	protect_object_access,			 /* refuses to drop nodedb's own objects */
 };
 

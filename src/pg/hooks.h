@@ -78,6 +78,7 @@ extern UtilityHook index_references_utility;
 extern UtilityHook retry_utility;
 extern UtilityHook sequence_utility;
 extern UtilityHook settings_utility;
+extern UtilityHook subscription_utility;
 extern UtilityHook transaction_limits_utility;
 extern UtilityHook trust_keys_utility;
 extern UtilityHook type_oids_utility;
@@ -208,6 +209,7 @@ extern ObjectAccessHook retry_object_access;
 extern ObjectAccessHook rights_object_access;
 extern ObjectAccessHook role_local_object_access;
 extern ObjectAccessHook sequence_object_access;
+extern ObjectAccessHook subscription_object_access;
 extern ObjectAccessHook type_oids_object_access;
 extern ObjectAccessHook whole_node_object_access;
 
@@ -246,6 +248,8 @@ extern void takeover_shmem_startup(void);
 
 extern CallFilter catalog_guard_wants_call;
 extern CallWrapper catalog_guard_wrap_call;
+extern CallFilter cron_wants_call;
+extern CallWrapper cron_wrap_call;
 extern CallFilter folding_wants_call;
 extern CallWrapper folding_wrap_call;
 extern CallFilter foreign_data_wants_call;

@@ -19,6 +19,10 @@
 
 static void at_xact(XactEvent event, void *arg)
 {
+	/* These are first, because they run other transactions when a worker starts (jobs/standby.c). */
+	cron_at_xact(event);		 /* lets only the runner start pg_cron's jobs */
+	subscription_at_xact(event); /* records a subscription's progress and catalog changes */
+
 	/* These only act when the transaction has ended, and do not depend on each other. */
 	token_sweep_at_xact(event); /* starts a sweep after enough drops */
 	slots_at_xact(event);		/* has the slot sync worker started for a new slot */

@@ -9,7 +9,7 @@ from harness import equal, fails, long_test, main, poll, same_everywhere, setup,
 from postgres import BIN
 from pq import Connection
 from scenario import SECONDS, local, make, same_schema
-import manual
+from takeover import failed, runner
 
 
 def pg_config(option):
@@ -27,7 +27,6 @@ def need(library):
 
 LIBRARIES = [name for name in ("pgaudit", "pg_stat_statements", "auto_explain", "pg_cron",
                                "pg_partman_bgw") if has_library(name)]
-CLAIM, SCHEDULE = ("\n".join(block) for block in manual.blocks("docs/extensions.md"))
 
 setup(nodes=3, conf=["shared_preload_libraries = '%s'" % ",".join(["nodedb"] + LIBRARIES),
                      "wal_level = logical", "pgaudit.log = 'all'", "pgaudit.log_parameter = on",
@@ -190,70 +189,15 @@ def pg_partman_workers_create_and_drop_partitions(c):
     same_schema(c)
 
 
-def create_pg_cron(c):
-    prepare(c, "pg_cron")
-    said = psql(c.dsn(1), "CREATE EXTENSION IF NOT EXISTS pg_cron")
-    make(c, "CREATE TABLE IF NOT EXISTS ran (job text, port text DEFAULT current_setting('port'))")
-    return said
-
-
-def finished_runs(c, i, job):
-    return c.execute(i, "SELECT status FROM cron.job_run_details JOIN cron.job USING (jobid)"
-                        " WHERE jobname = $1 AND status IN ('succeeded', 'failed')", job)
-
-
 @test
-def a_pg_cron_job_runs_on_the_node_where_it_was_scheduled(c):
-    equal("WARNING:  each node has its own pg_cron jobs" in create_pg_cron(c), True)
+def a_pg_cron_job_runs_on_another_node_after_a_failure(c):
+    prepare(c, "pg_cron")
+    make(c, "CREATE EXTENSION pg_cron", "CREATE TABLE ran (job text)")
+    old = runner(c, "pg_cron")
     c.execute(2, "SELECT cron.schedule('once', '@reboot', $$INSERT INTO ran VALUES ('once')$$)")
-    equal([c.value(i, "SELECT count(*) FROM cron.job") for i in c], ["0", "1", "0"])
-    c.restart(2)
-    c.wait_ready()
-    equal(poll("the job", lambda: finished_runs(c, 2, "once"), SECONDS), [("succeeded",)])
-    equal(c.execute(3, "SELECT * FROM ran"), [("once", str(c.servers[2].port))])
-    c.execute(2, "SELECT cron.unschedule('once')")
-
-
-@long_test
-def a_claimed_pg_cron_job_runs_once_and_survives_a_node(c):
-    create_pg_cron(c)
-    make(c, CLAIM, """CREATE FUNCTION send_invoices() RETURNS void LANGUAGE sql AS
-                      $$INSERT INTO ran VALUES ('invoices')$$""")
-    for i in c:
-        c.execute(i, SCHEDULE.replace("0 * * * *", "* * * * *").replace("'hour'", "'minute'"))
-    for i in c:
-        poll("a run on node %d" % i, lambda: finished_runs(c, i, "send invoices"), 150)
-    runs = "SELECT (SELECT count(*) FROM ran WHERE job = 'invoices'), count(*) FROM job_run"
-    before = int(c.value(2, runs))
-    c.kill(1)
-    poll("a run without node 1", lambda: int(c.value(2, runs)) > before, 150)
-    equal(len(set(c.execute(2, runs)[0])), 1, "one run for each minute")
-    for i in (2, 3):
-        equal(set(finished_runs(c, i, "send invoices")), {("succeeded",)})
-    c.start(1)
-    c.wait_ready()
-    for i in c:
-        c.execute(i, "SELECT cron.unschedule('send invoices')")
-
-
-@long_test
-def a_rebuilt_node_keeps_its_pg_cron_jobs(c):
-    create_pg_cron(c)
-    jobs = "SELECT * FROM cron.job"
-    for i in c:
-        c.execute(i, "SELECT cron.schedule($1, '0 0 1 1 *', $2)", "job%d" % i,
-                  "SELECT $$%d$$;\n\nSELECT 'é'" % i)
-    before = c.execute(3, jobs)
-    c.drop_other_database(3)
-    with c.connect(3, consistency="local") as session:
-        session.execute("SELECT nodedb.rebuild()")
-    poll("the copy", lambda: not os.path.exists(c.servers[3].data + "/nodedb_incoming"))
-    c.wait_ready()
-    equal(c.execute(3, jobs), before)
-    equal(c.value(3, "SELECT count(*) FROM pg_control_checkpoint() WHERE timeline_id > 1"), "1")
-    c.execute(3, "SELECT cron.schedule('next', '0 0 1 1 *', 'SELECT 1')")
-    for i in c:
-        c.execute(i, "DELETE FROM cron.job")
+    with failed(c, old, "kill") as other:
+        poll("the job", lambda: c.execute(other, "TABLE ran"), SECONDS)
+    c.execute(3, "SELECT cron.unschedule('once')")
 
 
 def by_index(c, i, query, index):

@@ -53,8 +53,10 @@ def publish(c, table):
 
 
 def subscribe(c, other, table, options=""):
-    other.execute(1, "CREATE SUBSCRIPTION %s CONNECTION '%s' PUBLICATION %s %s"
-                  % (table, c.dsn(1), table, options))
+    """The subscription is node-local. 108_subscription_failover.py tests those of the cluster."""
+    with Session(other, 1, "SET nodedb.replicate_ddl = off") as session:
+        session.execute("CREATE SUBSCRIPTION %s CONNECTION '%s' PUBLICATION %s %s"
+                        % (table, c.dsn(1), table, options))
 
 
 def is_copied(other, table):

@@ -67,10 +67,11 @@ const AdoptionCheck adoption_checks[] = {
 	{"limited", false, DESCRIBE "pg_catalog.pg_foreign_server c",
 	 "Every node will use it with the same options, so its address or its files must be valid on "
 	 "all nodes."},
-	{"local", false, DESCRIBE "pg_catalog.pg_extension c WHERE extname = 'pg_cron'",
-	 "Each node has its own jobs. The existing jobs keep running on this node."},
-	{"local", true, DESCRIBE "pg_catalog.pg_subscription c",
-	 "It keeps running on this node only. The rows that it writes are replicated."},
+	{"local", false,
+	 DESCRIBE "pg_catalog.pg_subscription c WHERE c.oid IN (SELECT srsubid"
+			  " FROM pg_catalog.pg_subscription_rel WHERE srsubstate IN ('d', 'f'))",
+	 "It is still copying tables, so it stays on this node until you call "
+	 "nodedb.share_subscription()."},
 	{"local", true,
 	 "SELECT format('replication slot %I', slot_name) FROM pg_catalog.pg_replication_slots WHERE "
 	 "NOT "

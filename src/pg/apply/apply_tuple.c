@@ -33,6 +33,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "ddl/ddl.h"
+#include "jobs/jobs.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
@@ -378,6 +379,7 @@ static void store_batch(ApplyTable *table)
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
 		settings_row_applied(table->rel);
+		cron_row_applied(table->rel);
 		restore_point_row_applied(table->rel, table->batch[i]);
 		compare_row_applied(table->rel, table->batch[i]);
 		wal_mark_row_applied(table->rel);
@@ -851,6 +853,8 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
 	settings_row_applied(table->rel);
+	cron_row_applied(table->rel);
+	subscription_row_applied(table->rel, table->changed);
 	compare_row_applied(table->rel, table->changed);
 	wal_mark_row_applied(table->rel);
 	ExecClearTuple(table->changed);
@@ -878,6 +882,7 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 			result = heap->tuple_delete(table->rel, &table->found->tts_tid, GetCurrentCommandId(true), InvalidSnapshot,
 										InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
+	cron_row_applied(table->rel);
 	ExecClearTuple(table->found);
 	rights_work_for(InvalidOid);
 }

@@ -25,6 +25,7 @@
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "placement.h"
+#include "state/member/runner.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "utils/lsyscache.h"
@@ -71,13 +72,10 @@ static bool is_default_nodedb(void)
 
 /* ---- extensions with node-local tables ---- */
 
-/*
- * pg_cron cannot work with replicated tables. Its launcher calls nextval() from C, which is
- * refused, and the launcher of every node would run every job.
- */
+/* Before release 0.7 (jobs/cron.c), every node's scheduler would run every replicated job. */
 static bool needs_own_tables(const char *name)
 {
-	return strcmp(name, "pg_cron") == 0;
+	return strcmp(name, "pg_cron") == 0 && !runners_are_available();
 }
 
 static bool has_own_tables(const char *name)
@@ -103,7 +101,7 @@ void ddl_extension_made(Node *stmt)
 		local_tables_of(extension.objectId) == NIL)
 		return;
 	SetSecurityLabel(&extension, PLACEMENT_PROVIDER, LABEL_OWN_TABLES);
-	if (IsA(stmt, CreateExtensionStmt) && needs_own_tables(ddl_extension_name(stmt)) &&
+	if (IsA(stmt, CreateExtensionStmt) && strcmp(ddl_extension_name(stmt), "pg_cron") == 0 &&
 		!apply_active)
 		ereport(WARNING,
 				(errmsg("each node has its own pg_cron jobs"),
@@ -123,8 +121,8 @@ void ddl_extension_made(Node *stmt)
 
 const char *ddl_extension_method(Node *stmt)
 {
-	if (IsA(stmt, CreateExtensionStmt) && needs_own_tables(ddl_extension_name(stmt)))
-		return "heap";
+	if (IsA(stmt, CreateExtensionStmt) && strcmp(ddl_extension_name(stmt), "pg_cron") == 0)
+		return needs_own_tables("pg_cron") ? "heap" : "nodedb";
 	return IsA(stmt, AlterExtensionStmt) && has_own_tables(ddl_extension_name(stmt)) ? "heap"
 																					 : NULL;
 }

@@ -1,9 +1,9 @@
 /*
  * direct.c: refuses transactions in which C code bypassed draw.c to get a sequence value.
  *
- * contrib/spi's autoinc(), pg_cron and others call PostgreSQL's nextval() as a C function, which
+ * contrib/spi's autoinc() and others call PostgreSQL's nextval() as a C function, which
  * redirect/ cannot see. That function ignores leases, and two nodes would get the same
- * value. The transaction is refused even if it did not store the value, because pg_cron uses it in
+ * value. The transaction is refused even if it did not store the value, because it may be used in
  * the next transaction. Positioning the local sequence inside this node's lease would not help:
  * nextval() stops only at the sequence's bounds, so it would run into another node's lease.
  *
@@ -134,9 +134,11 @@ static void visit_locks(void (*visit)(Oid relid))
 {
 	ListCell *cell;
 
-	/* nodedb's own workers advance the local sequences, and are exempt. */
+	/* nodedb's own workers advance the local sequences, and are exempt. For pg_cron, see jobs/. */
 	if (!sequences_active() ||
-		(MyBgworkerEntry != NULL && strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", 6) == 0))
+		(MyBgworkerEntry != NULL &&
+		 (strncmp(MyBgworkerEntry->bgw_library_name, "nodedb", 6) == 0 ||
+		  strcmp(MyBgworkerEntry->bgw_function_name, "PgCronLauncherMain") == 0)))
 		return;
 	for (int i = 0; i < pg_fast_path_slots(); i++)
 		if (pg_fast_path_locks(MyProc, i) & FAST_PATH_ROW_EXCLUSIVE)

@@ -1,5 +1,5 @@
 /*
- * subscription.c: applies each transaction from a logical replication publisher exactly once.
+ * subscription.c: applies each transaction of a node-local subscription exactly once.
  *
  * PostgreSQL stores a subscription's progress (its replication origin) in the local commit record.
  * In nodedb, the replicated log makes a transaction durable. After a crash, or when the applier
@@ -37,6 +37,8 @@
 #include "utils/lsyscache.h"
 #include "utils/pg_lsn.h"
 #include "utils/snapmgr.h"
+
+bool subscription_is_local = true;
 
 static bool progress_restored = false; /* the origin has been advanced to the recorded LSN */
 static bool is_flushed = true;		   /* no node-local commit since the last flush */
@@ -140,7 +142,7 @@ void subscription_pre_commit(void)
 {
 	XLogRecPtr lsn = replorigin_session_origin_lsn;
 
-	if (likely(MyLogicalRepWorker == NULL) || !tracks_progress())
+	if (likely(MyLogicalRepWorker == NULL) || !subscription_is_local || !tracks_progress())
 		return;
 	if (!progress_restored)
 		run_with_snapshot(restore_progress, NULL);

@@ -6,6 +6,9 @@
 
 #include "nodedb.h"
 
+/* False in a worker of the cluster's subscriptions, which jobs/subscription_worker.c follows. */
+extern bool subscription_is_local;
+
 /* Call before the write set is closed. Returns at once except in a subscription worker. */
 extern void subscription_pre_commit(void);
 

@@ -14,6 +14,7 @@
 
 #include "state/member/databases.h"
 #include "ddl/dump_mark.h"
+#include "jobs/jobs.h"
 #include "state/worker/background.h"
 #include "state/member/node_properties.h"
 #include "stop_event.h"
@@ -172,6 +173,7 @@ void adoption_run(FunctionCallInfo fcinfo, int data_groups,
 
 	pg_atomic_write_u32(&adoption_shared->commits_locally, 0);
 	sessions_wait_for_writers(databases);
+	databases_run_in_each(subscriptions_adopt, NULL, 0);
 	report_warn_of_sessions(local);
 	state_finish();
 }

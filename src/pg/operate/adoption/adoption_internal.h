@@ -88,4 +88,9 @@ extern void report_warn_of_changes(List *local);
 /* Send a warning for each row with the outcome "reconnect". */
 extern void report_warn_of_sessions(List *local);
 
+/* ---- leave.c ---- */
+
+/* Whether other nodes keep the cluster that this node leaves. */
+extern bool leave_cluster_continues(void);
+
 #endif

@@ -13,6 +13,7 @@
  */
 #include "operate/adoption/adoption_internal.h"
 
+#include "jobs/jobs.h"
 #include "state/member/databases.h"
 #include "ddl/access_method.h"
 #include "ddl/database/database_setup.h"
@@ -264,6 +265,8 @@ static void keep_tables_of_cron(void)
 	CreateExtensionStmt *stmt = makeNode(CreateExtensionStmt);
 
 	stmt->extname = "pg_cron";
+	if (OidIsValid(get_relname_relid("cron_servers", nodedb_schema_oid())))
+		return;
 	set_for_worker("default_table_access_method", "heap");
 	ddl_extension_made((Node *) stmt);
 }
@@ -367,7 +370,10 @@ static void release_relation(Oid relid)
 	foreach (cell, sequences)
 		sequence_make_local(lfirst_oid(cell));
 	if (form.relam == nodedb_am_oid())
+	{
 		ddl_switch_access_method(relid, false);
+		cron_table_has_left(relid, leave_cluster_continues());
+	}
 	if (form.relkind == RELKIND_SEQUENCE || form.relkind == RELKIND_PARTITIONED_TABLE)
 		set_local_label(relid, true);
 }

@@ -17,6 +17,7 @@
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "ddl/dump_mark.h"
+#include "jobs/jobs.h"
 #include "operate/settings/settings.h"
 #include "state/member/health.h"
 #include "state/member/membership.h"
@@ -67,6 +68,11 @@ static bool is_last_member(void)
 {
 	return adoption_member_state() == MEMBER_RUNNING && count_others().members == 0 &&
 		   pg_atomic_read_u32(&nodedb_shared->caught_up);
+}
+
+bool leave_cluster_continues(void)
+{
+	return adoption_member_state() != MEMBER_NONE && !is_last_member();
 }
 
 static bool may_leave(void)
@@ -275,8 +281,9 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
 	state_begin(ADOPTION_LEAVING, NIL);
-	if (adoption_member_state() != MEMBER_NONE && !is_last_member())
+	if (leave_cluster_continues())
 		stop_applying();
+	databases_run_in_each(subscriptions_leave, &(bool){is_last_member()}, sizeof(bool));
 	databases_run_in_each(dump_mark_remove, NULL, 0);
 	convert_databases();
 	STOP_EVENT("leaving-converted");

@@ -12,12 +12,13 @@
 
 const char objects_local[] = ADOPTION_LOCAL_OBJECTS;
 
-/* ddl/extension_tables.c explains why pg_cron keeps its tables. */
+/* ddl/extension_tables.c explains when pg_cron keeps its tables. */
 const char objects_of_local_extension[] =
 	"EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_extension e ON e.oid = "
 	"d.refobjid"
 	" WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e'"
-	" AND e.extname IN ('nodedb', 'pg_cron'))";
+	" AND (e.extname = 'nodedb' OR e.extname = 'pg_cron' AND (e.tableoid, e.oid) IN ("
+	"SELECT classoid, objoid FROM pg_catalog.pg_seclabel WHERE provider = 'nodedb')))";
 
 List *objects_query(const char *query)
 {

@@ -65,15 +65,25 @@ static const char drop_local_large_objects[] =
 	"(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database());\n"
 	"END$$" END_COMMAND;
 
-/* Avoids DROP SUBSCRIPTION, which works only in the subscription's database. */
+/* These avoid DROP SUBSCRIPTION, which works only in the subscription's database. */
+static const char drop_other_subscriptions[] =
+	"DELETE FROM pg_catalog.pg_subscription WHERE subdbid IN\n"
+	"(SELECT oid FROM pg_catalog.pg_database WHERE " OTHER_DATABASE ")" END_COMMAND;
+
 static const char drop_subscriptions[] =
-	"DELETE FROM pg_catalog.pg_subscription_rel;\n"
-	"DELETE FROM pg_catalog.pg_subscription;\n"
-	"DELETE FROM pg_catalog.pg_shdepend\n"
-	"WHERE classid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
-	"DELETE FROM pg_catalog.pg_description\n"
-	"WHERE classoid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
-	"DELETE FROM pg_catalog.pg_replication_origin" END_COMMAND;
+	"DO $$DECLARE shared pg_catalog.name[] := '{}'; kept pg_catalog.oid[]; BEGIN\n"
+	"IF pg_catalog.to_regclass('nodedb.subscriptions') IS NOT NULL THEN\n"
+	"shared := ARRAY(SELECT name FROM nodedb.subscriptions); END IF;\n"
+	"DELETE FROM pg_catalog.pg_subscription WHERE subname <> ALL (shared) AND subdbid =\n"
+	"(SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database());\n"
+	"kept := ARRAY(SELECT oid FROM pg_catalog.pg_subscription);\n"
+	"DELETE FROM pg_catalog.pg_subscription_rel WHERE srsubid <> ALL (kept);\n"
+	"DELETE FROM pg_catalog.pg_shdepend WHERE objid <> ALL (kept)\n"
+	"AND classid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
+	"DELETE FROM pg_catalog.pg_description WHERE objoid <> ALL (kept)\n"
+	"AND classoid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
+	"DELETE FROM pg_catalog.pg_replication_origin;\n"
+	"END$$" END_COMMAND;
 
 char *clean_survey(void)
 {
@@ -284,7 +294,7 @@ void clean_copy(void)
 	empty_directory(COPY_INCOMING "/pg_twophase");
 	initStringInfo(&script);
 	/* A subscription prevents dropping its database. */
-	appendStringInfoString(&script, drop_subscriptions);
+	appendStringInfoString(&script, drop_other_subscriptions);
 	drop_databases(&script);
 	create_standard_databases(&script, replicated);
 	tablespaces_create(&script);

@@ -1,7 +1,7 @@
 /*
  * cron.c: keeps this server's pg_cron jobs when it receives a copy.
  *
- * Each node has its own jobs (ddl/extension_tables.c), and the copy contains the sender's. Without
+ * If each node has its own jobs (ddl/extension_tables.c), the copy contains the sender's. Without
  * this step the sender's jobs would run twice from then on, and this server's not at all.
  *
  * The run history is emptied, because it describes the sender's jobs.
@@ -22,6 +22,14 @@ void cron_script(StringInfo script, bool is_here)
 
 	if (is_here && own_query(CRON_TABLES) != NIL)
 		jobs = ((char **) linitial(own_query(jobs_as_json)))[0];
+	if (jobs != NULL && !copy_shared->discard_own)
+		appendStringInfoString(
+			script,
+			"DO $$BEGIN IF pg_catalog.to_regclass('cron.job') IS NOT NULL\n"
+			"AND NOT EXISTS (" CRON_TABLES ") THEN\n"
+			"RAISE 'this server has pg_cron jobs of its own, which the copy would discard'\n"
+			"USING HINT = 'Unschedule them here, and schedule them in the cluster.';\n"
+			"END IF; END$$" END_COMMAND);
 	/* The replica role skips pg_cron's trigger, whose library cannot load in single-user mode. */
 	appendStringInfo(
 		script,

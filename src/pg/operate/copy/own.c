@@ -50,12 +50,16 @@ static const char server_objects[] =
 			   "(SELECT FROM pg_catalog.pg_database d WHERE d.oid = datoid AND " OWN_REPLICATED(
 				   "d.oid") ") "
 							"UNION ALL SELECT pg_catalog.format('subscription %I', subname) "
-							"FROM pg_catalog.pg_subscription "
-							"UNION ALL SELECT pg_catalog.format('prepared transaction %L', gid) "
-							"FROM pg_catalog.pg_prepared_xacts "
-							"UNION ALL SELECT pg_catalog.format('replication origin %I', roname) "
-							"FROM pg_catalog.pg_replication_origin WHERE NOT "
-							"pg_catalog.starts_with(roname, 'pg_')";
+							"FROM pg_catalog.pg_subscription JOIN pg_catalog.pg_database d "
+							"ON d.oid = subdbid WHERE NOT " OWN_REPLICATED(
+								"d.oid") " "
+										 "UNION ALL SELECT pg_catalog.format('prepared transaction "
+										 "%L', gid) "
+										 "FROM pg_catalog.pg_prepared_xacts "
+										 "UNION ALL SELECT pg_catalog.format('replication origin "
+										 "%I', roname) "
+										 "FROM pg_catalog.pg_replication_origin WHERE NOT "
+										 "pg_catalog.starts_with(roname, 'pg_')";
 
 static const char local_objects[] =
 	"SELECT pg_catalog.pg_describe_object(c.tableoid, c.oid, 0) FROM pg_catalog.pg_class c "
@@ -175,6 +179,13 @@ static List *add_local_objects(List *found)
 				 MyDatabaseId,
 				 has_table("nodedb.slots") ? "AND slot_name NOT IN (SELECT name FROM nodedb.slots)"
 										   : ""));
+	found =
+		add_found(found, psprintf("SELECT pg_catalog.format('subscription %%I', subname) "
+								  "FROM pg_catalog.pg_subscription WHERE subdbid = '%u' %s",
+								  MyDatabaseId,
+								  has_table("nodedb.subscriptions")
+									  ? "AND subname NOT IN (SELECT name FROM nodedb.subscriptions)"
+									  : ""));
 	found = add_found(add_found(found, local_objects), labelled_objects);
 	foreach (cell, extension_tables)
 	{

@@ -11,7 +11,7 @@
 
 #include "utils/lsyscache.h"
 
-/* A runner keeps its work through a shorter problem. Clocks may differ by as much (cron/). */
+/* A runner keeps its work through a shorter problem. */
 #define GRACE_MS 2000
 /* After a longer pause of the caller, its earlier observations say nothing. */
 #define PAUSE_MS 5000
@@ -62,9 +62,10 @@ static NdNodeId read_term(Runner *runner)
 static void begin_term(const Runner *runner, NdNodeId node)
 {
 	internal_run(
-		"INSERT INTO nodedb.runner_terms AS r VALUES ($1, $2, $3 + 1, pg_catalog.now())"
-		" ON CONFLICT (work) DO UPDATE"
-		" SET node = $2, term = excluded.term, since = excluded.since WHERE r.term = $3",
+		runner->term == 0
+			? "INSERT INTO nodedb.runner_terms VALUES ($1, $2, 1, now()) ON CONFLICT DO NOTHING"
+			: "UPDATE nodedb.runner_terms SET node = $2, term = term + 1, since = now()"
+			  " WHERE work = $1 AND term = $3",
 		ARGUMENTS(ARGUMENT_TEXT(runner->work), ARGUMENT_INT8(node), ARGUMENT_INT8(runner->term)));
 }
 
@@ -96,18 +97,28 @@ bool runner_poll(Runner *runner, bool is_able)
 	return is_able && node == nodedb_shared->self;
 }
 
-void runner_fence(const char *work, int64 term)
+bool runner_holds(const char *work, int64 term, bool fences)
 {
 	Rights caller;
+	bool holds;
 
 	session_internal_begin(&caller);
-	if (internal_run("SELECT FROM nodedb.runner_terms WHERE work = $1 AND term = $2 FOR SHARE",
-					 ARGUMENTS(ARGUMENT_TEXT(work), ARGUMENT_INT8(term))) == 0)
+	holds = internal_run(psprintf("SELECT FROM nodedb.runner_terms"
+								  " WHERE work = $1 AND term = $2 AND node = $3 %s",
+								  fences ? "FOR SHARE" : ""),
+						 ARGUMENTS(ARGUMENT_TEXT(work), ARGUMENT_INT8(term),
+								   ARGUMENT_INT8(nodedb_shared->self))) > 0;
+	session_internal_end(&caller);
+	return holds;
+}
+
+void runner_fence(const char *work, int64 term)
+{
+	if (!runner_holds(work, term, true))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("this node no longer runs %s", work),
 						errdetail("Another node has taken over while this one was not ready."),
 						errhint("No action is needed. See nodedb.runners.")));
-	session_internal_end(&caller);
 }
 
 static void query_runners(void *out)

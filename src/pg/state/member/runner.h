@@ -41,6 +41,8 @@ extern bool runner_poll(Runner *runner, bool is_able);
 
 /* Raise 40001 if the term has ended. Otherwise it lasts until the transaction ends. */
 extern void runner_fence(const char *work, int64 term);
+/* The same with a result instead of an error. Without `fences`, it only reads this node's row. */
+extern bool runner_holds(const char *work, int64 term, bool fences);
 
 /* Append a line for each piece of work in the current database. */
 extern void runners_show_status(StringInfo out);
