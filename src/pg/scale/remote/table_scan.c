@@ -119,6 +119,9 @@ static bool store_or_clear(HeapTuple row, TupleTableSlot *slot)
 
 static bool scan_next(TableScanDesc base, ScanDirection direction, TupleTableSlot *slot)
 {
+	/* The branch waits for the row's writers. A subscription reads these fields, and would loop. */
+	if (base->rs_snapshot != NULL && base->rs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
+		base->rs_snapshot->xmin = base->rs_snapshot->xmax = InvalidTransactionId;
 	return store_or_clear(next_row((RemoteScan *) base, direction), slot);
 }
 
