@@ -140,6 +140,19 @@ def a_stalled_runner_is_replaced(c):
 
 
 @long_test
+def a_restored_subscription_leaves_the_slot_alone(c):
+    """A restored cluster has another ID and no runners."""
+    with publisher(c) as source:
+        c.execute(1, source.create + "WITH (enabled = false)")
+        c.execute(1, "UPDATE nodedb.subscriptions SET cluster = 1; DELETE FROM nodedb.runner_terms")
+        c.execute(1, "ALTER SUBSCRIPTION s ENABLE")
+        poll("the detachment", lambda: c.execute(
+            max(c), "SELECT subenabled, subslotname FROM pg_subscription") == [("f", None)])
+        c.execute(1, "DROP SUBSCRIPTION s")
+        source.has_slots("s")
+
+
+@long_test
 def every_fault_is_survived(_):
     with Cluster(3, netns=True) as c, publisher(c) as source:
         fails_over(c, source, FAULTS + ("partition",))
@@ -243,7 +256,7 @@ def adoption_copies_and_leaving(_):
 
 @long_test
 def an_older_subscription_stays_local_until_it_is_shared(_):
-    with Cluster(3, version="0.6", conf=QUICK) as c, publisher(c) as source:
+    with Cluster(3, version="0.6", scope="database", conf=QUICK) as c, publisher(c) as source:
         c.execute(1, source.create)
         c.execute(3, source.create + "WITH (connect = false, slot_name = other)")
         await_state(c, 1)

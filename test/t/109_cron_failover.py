@@ -132,7 +132,7 @@ def adoption_copies_and_leaving(_):
 
 @long_test
 def older_jobs_stay_local_until_the_extension_is_created_again(_):
-    with Cluster(3, version="0.6", conf=CONF) as c:
+    with Cluster(3, version="0.6", scope="database", conf=CONF) as c:
         install(c)
         for i in c:
             schedule(c, i, "own%d é;\n\n$$" % i, "@reboot")

@@ -117,7 +117,8 @@ static bool may_start(void)
 		if (is_table_worker() || is_parallel_worker())
 			standby_restart(WAS_REPLACED);
 		/* The poll must not bring back the row of a subscription that was just dropped. */
-		if (runner.term == 0 && writeset_has_ops())
+		if (runner.term == 0 && writeset_has_ops() &&
+			(!subscription__lock(own.id) || strcmp(runner.work, work_name()) != 0))
 			standby_restart(WAS_REPLACED);
 		/* The row locks of a copy that can no longer commit would block the runner's copy. */
 		if (!runner_holds(runner.work, runner.term, false))
