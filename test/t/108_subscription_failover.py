@@ -141,7 +141,7 @@ def a_stalled_runner_is_replaced(c):
 
 @long_test
 def a_restored_subscription_leaves_the_slot_alone(c):
-    """A restored cluster has another ID and no runners."""
+    """A restored cluster has another ID."""
     with publisher(c) as source:
         c.execute(1, source.create + "WITH (enabled = false)")
         c.execute(1, "UPDATE nodedb.subscriptions SET cluster = 1; DELETE FROM nodedb.runner_terms")

@@ -73,7 +73,14 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 							 LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
 {
 	TM_Result	result;
+	ItemPointerData copied;
 
+	/* A subscription locks a copy of the scanned slot, and the copy of a remote row's slot has no TID. */
+	if (unlikely(!ItemPointerIsValid(tid)) && tid == &slot->tts_tid && !TTS_EMPTY(slot))
+	{
+		copied = ExecFetchSlotHeapTuple(slot, false, NULL)->t_self;
+		tid = &copied;
+	}
 	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT)
 		return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 	mode = needed_mode(rel, tid, slot, mode);
