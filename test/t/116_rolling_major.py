@@ -336,7 +336,7 @@ def failures_return_to_the_old_version(_):
         upgrade(c, 3, "--stop-command", "false", status=1, says="is ready")
         # PostgreSQL 17 has removed this column, which pg_upgrade's check does not notice.
         sql(c, 3, "CREATE VIEW odd AS SELECT buffers_backend FROM pg_stat_bgwriter")
-        upgrade(c, 3, status=1, says='"buffers_backend" does not exist')
+        upgrade(c, 3, status=1, says="buffers_backend does not exist")
         sql(c, 3, "DROP VIEW odd")
 
 

@@ -240,6 +240,12 @@ static bool roll_back(Upgrade *u)
 	interrupt_acknowledge();
 	if (!restart_old_server(u) || !resume_node(u))
 		return false;
+	/* A node that has just started does not know the nodes' versions yet. */
+	if (!u->self.is_witness)
+		(void) server_wait(&u->server,
+						   "SELECT 'a node may run another version' FROM nodedb.show_upgrade()"
+						   " WHERE target <> 0 AND NOT is_uniform",
+						   NO_PARAMETERS, deadline_after(UNDO_SECONDS));
 	if (!set_target(u, "0", deadline_after(UNDO_SECONDS)))
 		report_warning("schema changes may remain suspended: %s", u->server.error);
 	return remove_work_directory();
