@@ -21,7 +21,8 @@ SERVERS = (1, 2, 3)
 
 
 def write_secret(c, i, text):
-    with open(os.path.join(c.servers[i].dir, "secret"), "w", encoding="ascii") as file:
+    encoding = "utf-8-sig" if i == 3 else "ascii"  # with a byte order mark
+    with open(os.path.join(c.servers[i].dir, "secret"), "w", encoding=encoding) as file:
         file.write(text + "\n")
 
 
@@ -149,6 +150,23 @@ def a_join_token_serves_as_the_secret(c):
     wipe(c, 3, secret=token)
     c.start(3)
     assert await_cluster(c)["node3"] > before
+    equal(orders(c, 3), "1")
+
+
+@long_test
+def only_the_first_server_may_have_data(c):
+    for i in SERVERS:
+        wipe(c, i)
+    for i in (1, 2):
+        c.start(i)
+        poll("a table", lambda: not c.execute(i, "CREATE TABLE orders AS SELECT 1 AS id",
+                                              database="postgres", consistency="local"))
+        c.restart(i)
+    c.start(3)
+    await_log(c, 1, "Peer %s has databases or tables" % address(c.servers[2]))
+    check_refuses_clients(c, 1)
+    c.execute(2, "DROP TABLE orders", database="postgres", consistency="local")
+    await_cluster(c)
     equal(orders(c, 3), "1")
 
 

@@ -40,6 +40,19 @@ static SurveyVerdict run_round(Survey *s, SurveyAnswer first, SurveyAnswer secon
 	return s->verdict;
 }
 
+static void test_only_the_first_peer_may_have_data(void **state)
+{
+	Survey s = begin((SurveyConfig){.peer_count = 2, .has_data = true});
+	SurveyAnswer own = survey_own_answer(&s);
+	SurveyAnswer other = own;
+
+	(void) state;
+	other.life = 2;
+	assert_int_equal(run_round(&s, own, other), SURVEY_PEER_HAS_DATA);
+	assert_int_equal(run_round(&s, own, EMPTY(2)), SURVEY_UNDECIDED);
+	assert_int_equal(run_round(&s, own, EMPTY(2)), SURVEY_CREATE);
+}
+
 static void test_without_peers_only_a_call_prevents_a_cluster(void **state)
 {
 	Survey quiet = begin((SurveyConfig){.quiet_ms = QUIET_MS});
@@ -129,6 +142,7 @@ static void test_messages(void **state)
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
+		cmocka_unit_test(test_only_the_first_peer_may_have_data),
 		cmocka_unit_test(test_without_peers_only_a_call_prevents_a_cluster),
 		cmocka_unit_test(test_obstacles_to_a_new_cluster),
 		cmocka_unit_test(test_joins_one_cluster),

@@ -29,8 +29,10 @@ SurveyAnswer survey_own_answer(const Survey *s)
 {
 	if (survey_has_ended(s))
 		return (SurveyAnswer){.kind = SURVEY_NO_ANSWER};
-	return (SurveyAnswer){
-		.kind = SURVEY_EMPTY, .life = s->config.life, .list_digest = s->config.list_digest};
+	return (SurveyAnswer){.kind = SURVEY_EMPTY,
+						  .life = s->config.life,
+						  .list_digest =
+							  s->config.has_data ? ~s->config.list_digest : s->config.list_digest};
 }
 
 /* ---- judging a round ---- */
@@ -79,12 +81,15 @@ static SurveyVerdict find_obstacle(Survey *s)
 	for (uint32_t i = 0; i < s->config.peer_count; i++)
 	{
 		const SurveyAnswer *answer = &s->answers[i];
+		bool has_data = answer->list_digest == ~s->config.list_digest;
 
 		if (answer->kind != SURVEY_EMPTY && MUTANT(SURVEY_SILENT_IS_EMPTY))
 			continue;
 		if (answer->kind != SURVEY_EMPTY)
 			return blame_peer(s, i, SURVEY_PEER_SILENT);
-		if (answer->list_digest != s->config.list_digest && !MUTANT(SURVEY_ANY_LIST))
+		if (has_data && i > 0)
+			return blame_peer(s, i, SURVEY_PEER_HAS_DATA);
+		if (!has_data && answer->list_digest != s->config.list_digest && !MUTANT(SURVEY_ANY_LIST))
 			return blame_peer(s, i, SURVEY_OTHER_LIST);
 		for (uint32_t earlier = 0; earlier < i; earlier++)
 			if (s->answers[earlier].life == answer->life)

@@ -33,7 +33,7 @@ typedef struct SurveyAnswer
 	NdNodeId predecessor; /* MEMBER: another server's node that has the asker's address, or 0 */
 	uint64_t cluster_id;  /* MEMBER */
 	uint64_t life;		  /* EMPTY: this and the next are those of the peer's SurveyConfig */
-	uint64_t list_digest;
+	uint64_t list_digest; /* inverted if the peer has data */
 } SurveyAnswer;
 
 typedef struct SurveyConfig
@@ -43,6 +43,7 @@ typedef struct SurveyConfig
 	uint64_t life;		  /* a random number that is new after every restart of the server */
 	uint64_t list_digest; /* of the peers' addresses, in their order */
 	uint64_t cluster_id;  /* unless 0, join only this cluster, and never create one */
+	bool has_data;		  /* the server has databases or tables, so it could not receive a copy */
 } SurveyConfig;
 
 typedef enum SurveyVerdict
@@ -51,8 +52,9 @@ typedef enum SurveyVerdict
 	SURVEY_CONTACTED,	  /* a member of some cluster has called this server's address */
 	SURVEY_NOT_FIRST,	  /* no peer has a cluster, and creating it is another server's job */
 	SURVEY_ONLY_JOINS,	  /* no peer has the configured cluster */
-	SURVEY_PEER_SILENT,	  /* this and the next three are about Survey.peer */
+	SURVEY_PEER_SILENT,	  /* this and the next four are about Survey.peer */
 	SURVEY_OTHER_LIST,	  /* the peer has another list of peers */
+	SURVEY_PEER_HAS_DATA, /* it is not the first, so a new cluster would lack its data */
 	SURVEY_LISTED_TWICE,  /* an earlier address leads to the same server */
 	SURVEY_OTHER_CLUSTER, /* its cluster is not the configured one, or not an earlier peer's */
 	SURVEY_JOIN,		  /* this and the next end the survey */

@@ -40,12 +40,14 @@
 
 static JoinToken own_token; /* set only in a step */
 
-static NodedbCommand *run_survey(const char *peers, const char *secret)
+/* used_database names a database of this server that has data, or is empty. */
+static NodedbCommand *run_survey(const char *peers, const char *secret, const char *used_database)
 {
 	NodedbCommand *c = command_begin();
 
 	strlcpy(c->seeds, listen_address_complete_list(peers), sizeof(c->seeds));
 	strlcpy(c->token, secret, sizeof(c->token));
+	strlcpy(c->name, used_database, sizeof(c->name));
 	c->timeout_ms = nodedb_init_wait;
 	return command_wait(c, COMMAND_SURVEY);
 }
@@ -70,7 +72,7 @@ void assembler_refuse_used_address(void)
 	if (nodedb_init_wait == 0 || adoption_member_state() != MEMBER_NONE ||
 		worker_own_kind() == WORKER_ASSEMBLY_STEP)
 		return;
-	result = run_survey("", "");
+	result = run_survey("", "", "");
 	if (result->verdict != SURVEY_CREATE)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_IN_USE),
@@ -166,6 +168,34 @@ static void join_cluster(const NodedbCommand *survey)
 							ARGUMENT_TEXT(choose_node_name()), ARGUMENT_INT4(survey->node)));
 }
 
+/* Stores the name of another database of the user, or of this one if it has tables. */
+static void look_for_data(void *name)
+{
+	Rights caller;
+
+	session_internal_begin(&caller);
+	if (internal_run("SELECT datname FROM pg_catalog.pg_database"
+					 " WHERE datname NOT IN ('postgres', 'template0', 'template1', $1)"
+					 " UNION ALL SELECT current_database() FROM pg_catalog.pg_class c"
+					 " WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384"
+					 " AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend"
+					 " WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e') LIMIT 1",
+					 ARGUMENTS(ARGUMENT_TEXT(nodedb_database))) > 0)
+		strlcpy(name, internal_text(0, 1), NAMEDATALEN);
+	session_internal_end(&caller);
+}
+
+static const char *find_used_database(void)
+{
+	char *name = palloc0(NAMEDATALEN);
+	Oid standard = get_database_oid("postgres", true);
+
+	look_for_data(name);
+	if (name[0] == '\0' && OidIsValid(standard) && standard != MyDatabaseId)
+		databases_run(standard, look_for_data, name, NAMEDATALEN);
+	return name;
+}
+
 /* The secret is read again for each survey, so that correcting its file needs no restart. */
 static void survey_until_decided(NodedbCommand *result)
 {
@@ -178,7 +208,7 @@ static void survey_until_decided(NodedbCommand *result)
 		background_begin();
 		secret = assembly_read_secret();
 		strlcpy(own_token.secret, secret, sizeof(own_token.secret));
-		*result = *run_survey(nodedb_peers, secret);
+		*result = *run_survey(nodedb_peers, secret, find_used_database());
 		background_commit();
 		if (result->verdict == SURVEY_JOIN || result->verdict == SURVEY_CREATE)
 			return;

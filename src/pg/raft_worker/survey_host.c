@@ -61,6 +61,7 @@ static void begin_survey(const NodedbCommand *c)
 				&(SurveyConfig){.peer_count = host.peers.count,
 								.quiet_ms = c->timeout_ms,
 								.life = life,
+								.has_data = c->name[0] != '\0',
 								.list_digest = nd_checksum(c->seeds, strlen(c->seeds), 0),
 								.cluster_id = host.token.cluster_id});
 	host.left_ms = (int64) c->timeout_ms + ASKING_MS;
@@ -146,6 +147,10 @@ static char *describe_wait(void)
 							host.causes[host.survey.peer]);
 		case SURVEY_OTHER_LIST:
 			return psprintf("Peer %s has a different value of nodedb.peers.", peer);
+		case SURVEY_PEER_HAS_DATA:
+			return psprintf("Peer %s has databases or tables, which a new cluster would lack. List "
+							"it first in nodedb.peers on all servers, or empty it.",
+							peer);
 		case SURVEY_LISTED_TWICE:
 			return psprintf("Peer %s is the same server as an earlier one in nodedb.peers.", peer);
 		case SURVEY_OTHER_CLUSTER:

@@ -19,6 +19,7 @@
 #define SECRET_LENGTH_MAX 1024
 #define DERIVED_BYTES 16 /* as many as a generated token has */
 #define WHITE_SPACE " \t\r\n"
+#define UTF8_MARK "\xef\xbb\xbf" /* some editors begin a file with it */
 #define SECRET_HINT                                                                                \
 	"Put the same random text, such as the output of \"openssl rand -hex 32\", in the file that "  \
 	"nodedb.secret_file names or in the environment variable NODEDB_SECRET on every server."
@@ -70,6 +71,8 @@ char *assembly_read_secret(void)
 	JoinToken token;
 	size_t length;
 
+	if (strncmp(text, UTF8_MARK, strlen(UTF8_MARK)) == 0)
+		text += strlen(UTF8_MARK);
 	text += strspn(text, WHITE_SPACE);
 	length = strlen(text);
 	while (length > 0 && strchr(WHITE_SPACE, text[length - 1]) != NULL)
