@@ -312,7 +312,7 @@ static const Setting settings[] = {
 	 "zone.",
 	 STRING_VALUE(&nodedb_zone, ""),
 	 .check_string = zone_check},
-	{"nodedb.local_settings", PGC_SIGHUP, 0,
+	{"nodedb.local_settings", PGC_SIGHUP, GUC_LIST_INPUT,
 	 "Lists settings that this node keeps for itself instead of sharing them with the cluster.",
 	 "Separate the names with commas. A name can contain the wildcard *, and can be pg_hba.conf or "
 	 "pg_ident.conf. ALTER SYSTEM changes a listed setting on this node only.",

@@ -35,7 +35,7 @@ MAY_USE = {
     "notify": {"session", "capture"},
     "activity": set(),
     "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence", "session",
-                 REMOTE},
+                 REMOTE, SETTINGS},
     SETTINGS: set(),
     "call": {"activity", "sequence", SETTINGS},
     COMPARE: {"sequence", "session", "capture", REMOTE},

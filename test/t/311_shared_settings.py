@@ -3,11 +3,14 @@
 administrator. This also runs the examples of docs/configuration.md."""
 import json
 import os
+import pwd
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 from harness import Cluster, equal, fails, long_test, main, poll, setup, test
 import cli
 import manual
+import pq
 import untidy
 
 setup(nodes=3, fresh="the first server's settings are shared when it creates the cluster",
@@ -73,6 +76,38 @@ def alter_system_reaches_all_nodes_at_a_reload_of_any(c: Cluster) -> None:
 
 
 @test
+def new_sessions_have_the_value_when_the_reload_returns(c: Cluster) -> None:
+    for value in "234":
+        alter(c, 1, "SET geqo_generations = " + value)
+        equal(show(c, 2, "geqo_generations"), value)
+
+
+@test
+def concurrent_changes_wait_for_each_other(c: Cluster) -> None:
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda i: alter(c, i, "SET geqo_pool_size = %d" % i), c))
+    equal(len({show(c, i, "geqo_pool_size") for i in c}), 1)
+
+
+@test
+def a_mistyped_timeout_can_be_undone(c: Cluster) -> None:
+    with c.connect(2) as session:
+        session.execute("SET statement_timeout = 15")
+        # The timeout can also expire before the command has begun.
+        poll("a change", lambda: not session.execute("ALTER SYSTEM SET geqo_seed = 0.5"), 10)
+    alter(c, 2)
+
+
+@test
+def settings_of_an_application_are_compared_and_shared(c: Cluster) -> None:
+    c.servers[1].configure("app.upload_dir = '/srv'")
+    alter(c, 1)
+    poll("the difference", lambda: "app.upload_dir is '/srv' on node1; '' on node2" in status(c))
+    cli.nodedb(c.servers[1], "share-settings")
+    equal(show(c, 3, "app.upload_dir"), "/srv")
+
+
+@test
 def a_read_only_default_can_be_undone(c: Cluster) -> None:
     for value in ("on", "off"):
         alter(c, 2, "SET default_transaction_read_only = " + value)
@@ -109,7 +144,7 @@ def a_change_that_would_stop_a_node_is_refused(c: Cluster) -> None:
         error = fails("22023", c.execute, 2, "ALTER SYSTEM SET " + command)
         assert reason in (error.detail or ""), error
     # Only one node objects to this value.
-    alter(c, 3, "SET nodedb.local_settings = 'superuser_reserved_connections'",
+    alter(c, 3, "SET nodedb.local_settings = geqo, superuser_reserved_connections",
           "SET superuser_reserved_connections = 70")
     error = fails("22023", c.execute, 1, "ALTER SYSTEM SET max_connections = 60")
     assert '"node3"' in str(error), error
@@ -176,6 +211,20 @@ def access_rules_are_checked_and_shared(c: Cluster) -> None:
 
 
 @test
+def rules_must_fit_the_callers_user_and_password(c: Cluster) -> None:
+    old = read(c, 1, "pg_hba.conf")
+    c.execute(1, "SET password_encryption = md5; CREATE ROLE dba SUPERUSER LOGIN PASSWORD 'x'")
+    with open(path(c, 1, "pg_ident.conf"), "a", encoding="utf-8") as file:
+        file.write("admins %s dba\nothers stranger dba\n" % pwd.getpwuid(os.geteuid()).pw_name)
+    share = "SELECT nodedb.share_hba($1)"
+    socket = show(c, 1, "unix_socket_directories")
+    with pq.Connection("%s host=%s user=dba" % (c.dsn(1), socket)) as session:
+        for method in "peer", "peer map=admnis", "peer map=others", "scram-sha-256":
+            fails("F0000", session.execute, share, "local all dba %s\n%s" % (method, old))
+        session.execute(share, "local all dba peer map=admins\n" + old)
+
+
+@test
 def a_node_that_was_down_takes_what_it_can_use(c: Cluster) -> None:
     c.servers[3].configure("nodedb.local_settings = 'superuser_reserved_connections'\n"
                            "superuser_reserved_connections = 70")
@@ -207,6 +256,22 @@ def without_a_majority_only_local_settings_change(c: Cluster) -> None:
         session.execute("ALTER SYSTEM SET temp_file_limit = '2GB'")
         session.execute("SELECT pg_reload_conf()")
     everywhere(c, "temp_file_limit", "2GB")
+
+
+@long_test
+def a_server_joins_and_is_removed(_: Cluster) -> None:
+    with Cluster(nodes=1, tidy="a joining server is empty", fresh="it shares its settings",
+                 conf=["nodedb.local_settings = ''"]) as c:
+        alter(c, 1, "SET max_connections = 77")
+        token = c.value(1, "SELECT nodedb.rotate_token()")
+        server = c.servers[c.new_server()]
+        cli.nodedb(server, "join", cli.address(c.servers[1]), "--token-file", "-", stdin=token,
+                   says="needs a restart to use the new values of: max_connections")
+        cli.nodedb(c.servers[1], "remove", "2", "--yes")
+        poll("the removal", lambda: c.value(2, "SELECT reason FROM nodedb.ready()",
+                                            consistency="local") == "removed")
+        c.execute(2, "ALTER SYSTEM SET geqo = off", consistency="local")
+        equal(["geqo" in read(c, i) for i in (1, 2)], [False, True])
 
 
 @long_test

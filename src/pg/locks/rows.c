@@ -124,8 +124,9 @@ void row_locks_forget(bool whole_transaction)
 
 /*
  * No other node can have rows of a table that this transaction has created. Of nodedb's own tables,
- * only those need locks in which a client's statement could conflict with another node's change, and
- * stream_barrier, whose only row all nodes update when a slot is created.
+ * only those need locks in which a client's statement could conflict with another node's change,
+ * stream_barrier, whose only row all nodes update when a slot is created, and settings_versions,
+ * whose lock orders ALTER SYSTEM.
  */
 static bool needs_locks(Relation rel)
 {
@@ -136,6 +137,7 @@ static bool needs_locks(Relation rel)
 			strcmp(RelationGetRelationName(rel), "runner_terms") == 0 ||
 			strcmp(RelationGetRelationName(rel), "subscriptions") == 0 ||
 			strcmp(RelationGetRelationName(rel), "subscription_streams") == 0 ||
+			strcmp(RelationGetRelationName(rel), "settings_versions") == 0 ||
 			strcmp(RelationGetRelationName(rel), "slots") == 0 ||
 			strcmp(RelationGetRelationName(rel), "stream_barrier") == 0);
 }

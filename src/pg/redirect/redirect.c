@@ -47,6 +47,8 @@ extern Replacement nodedb_advisory_lock, nodedb_advisory_lock_shared, nodedb_try
 /* notify/capture.c, ddl/publication.c and activity/functions.c */
 extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel_backend,
 	nodedb_pg_terminate_backend;
+/* operate/settings/change.c */
+extern Replacement settings_reload_conf;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size;
@@ -111,6 +113,7 @@ static const Redirection redirections[] = {
 	{F_PG_EXPORT_SNAPSHOT, nodedb_export_snapshot, SINCE_0_4},
 	{F_PG_CANCEL_BACKEND, nodedb_pg_cancel_backend, SINCE_0_6},
 	{F_PG_TERMINATE_BACKEND, nodedb_pg_terminate_backend, SINCE_0_6},
+	{F_PG_RELOAD_CONF, settings_reload_conf, SINCE_0_6},
 	{F_PG_RELATION_SIZE_REGCLASS_TEXT, sizes_relation_size, SINCE_0_6},
 	{F_PG_TABLE_SIZE, sizes_table_size, SINCE_0_6},
 	{F_PG_INDEXES_SIZE, sizes_indexes_size, SINCE_0_6},

@@ -26,7 +26,8 @@ static const char lines_sql[] =
 	"  ELSE 'setting differs' END, name, string_agg(format('%L on %s', setting, nodes), '; '"
 	"  ORDER BY node_id)) FROM v GROUP BY name, changes_results"
 	" UNION ALL SELECT 2, '  what to do: Run \"nodedb share-settings\" on the node whose settings"
-	" are right.' FROM c WHERE EXISTS (SELECT FROM v WHERE name NOT LIKE '%.conf' GROUP BY name"
+	" are right. If a difference remains, use ALTER SYSTEM SET.'"
+	" FROM c WHERE EXISTS (SELECT FROM v WHERE name NOT LIKE '%.conf' GROUP BY name"
 	"  HAVING NOT shares OR count(*) FILTER (WHERE NOT is_local) > 1)"
 	"  AND NOT (shares AND EXISTS (SELECT FROM p))"
 	" UNION ALL SELECT 3, '  what to do: Run \"nodedb share-hba\" on the node whose rules are"
@@ -75,6 +76,23 @@ void settings_print_status(Server *server, const char *status, bool as_json)
 	if (can_list && !as_json)
 		print_lines(server);
 	free(rows);
+}
+
+void settings_warn_of_restart(Server *server)
+{
+	char *names = NULL;
+
+	if (server->conn != NULL &&
+		server_value(server,
+					 "SELECT string_agg(name, ', ' ORDER BY name) FROM pg_settings"
+					 " WHERE pending_restart",
+					 NO_PARAMETERS, &names) &&
+		names != NULL)
+	{
+		report_warning("this server needs a restart to use the new values of: %s", names);
+		report_hint("Restart it before you send clients to it.");
+	}
+	free(names);
 }
 
 /* ---- commands ---- */

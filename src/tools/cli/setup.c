@@ -11,6 +11,7 @@
 #include "member.h"
 #include "own_objects.h"
 #include "repeat.h"
+#include "settings.h"
 #include "terminal.h"
 #include "text.h"
 
@@ -448,5 +449,8 @@ ExitStatus command_join(const Options *options)
 	if (!join_cluster(&setup.server, options, token, replaces) &&
 		!(recreate_home(&setup) && join_cluster(&setup.server, options, token, replaces)))
 		return report_failed_join(&setup);
-	return member_await_self(&setup.server, deadline);
+	status = member_await_self(&setup.server, deadline);
+	if (status == EXIT_DONE)
+		settings_warn_of_restart(&setup.server);
+	return status;
 }

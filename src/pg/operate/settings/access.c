@@ -8,6 +8,7 @@
  */
 #include "settings_internal.h"
 
+#include <pwd.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -27,6 +28,14 @@ typedef enum Match
 	MATCH_UNKNOWN, /* host names, interfaces and regular expressions are not evaluated */
 	MATCH_YES
 } Match;
+
+/* A line of pg_ident.conf. PostgreSQL's own structure differs between versions. */
+typedef struct UserMap
+{
+	const char *name;
+	const char *system_user;
+	const char *role;
+} UserMap;
 
 const char *access_path(const char *name)
 {
@@ -63,6 +72,22 @@ List *access_plan(const Config *config, List *rows, int version)
 
 /* ---- parsing ---- */
 
+static char *copy_field(const TokenizedAuthLine *line, int number)
+{
+	return pstrdup(((AuthToken *) linitial(list_nth(line->fields, number)))->string);
+}
+
+static UserMap *parse_user_map(TokenizedAuthLine *line)
+{
+	UserMap *map;
+
+	if (parse_ident_line(line, DEBUG3) == NULL)
+		return NULL;
+	map = palloc(sizeof(UserMap));
+	*map = (UserMap){copy_field(line, 0), copy_field(line, 1), copy_field(line, 2)};
+	return map;
+}
+
 static List *parse_lines(List *lines, const char *name)
 {
 	bool is_hba = strcmp(name, SETTINGS_HBA) == 0;
@@ -75,8 +100,7 @@ static List *parse_lines(List *lines, const char *name)
 		void *rule = NULL;
 
 		if (line->err_msg == NULL)
-			rule = is_hba ? (void *) parse_hba_line(line, DEBUG3)
-						  : (void *) parse_ident_line(line, DEBUG3);
+			rule = is_hba ? (void *) parse_hba_line(line, DEBUG3) : (void *) parse_user_map(line);
 		if (rule == NULL || line->err_msg != NULL)
 			ereport(ERROR, (errcode(ERRCODE_CONFIG_FILE_ERROR),
 							errmsg("line %d of %s is invalid: %s", line->line_num, name,
@@ -209,17 +233,60 @@ static Match match_connection(const HbaLine *rule)
 	return rule->conntype == ctHostGSS || rule->conntype == ctHostNoGSS ? MATCH_UNKNOWN : MATCH_YES;
 }
 
+/* The client's name in the operating system. Returns NULL if the rule would not look it up here. */
+static const char *find_peer(const HbaLine *rule)
+{
+	const struct passwd *entry;
+	uid_t user;
+	gid_t group;
+
+	if (rule->auth_method != uaPeer || getpeereid(MyProcPort->sock, &user, &group) != 0)
+		return NULL;
+	entry = getpwuid(user);
+	return entry != NULL ? pstrdup(entry->pw_name) : NULL;
+}
+
+static bool may_map_to_role(const char *name, const char *peer)
+{
+	List *maps = access(IdentFileName, F_OK) == 0 ? parse_file(IdentFileName, SETTINGS_IDENT) : NIL;
+	ListCell *cell;
+
+	foreach (cell, maps)
+	{
+		const UserMap *map = lfirst(cell);
+		AuthToken role = {.string = unconstify(char *, map->role)};
+
+		if (strcmp(map->name, name) == 0 &&
+			(map->system_user[0] == '/' || ((peer == NULL || strcmp(map->system_user, peer) == 0) &&
+											match_token(&role, false) != MATCH_NO)))
+			return true;
+	}
+	return false;
+}
+
 /* Returns NULL unless the rule is certain to refuse the session's role. */
 static const char *find_refusal(const HbaLine *rule)
 {
+	const char *peer = find_peer(rule);
+	const char *password;
 	const char *detail;
 
 	if (rule->auth_method == uaReject)
 		return "rejects it";
-	if ((rule->auth_method == uaPassword || rule->auth_method == uaMD5 ||
-		 rule->auth_method == uaSCRAM) &&
-		get_role_password(MyProcPort->user_name, &detail) == NULL)
+	if (rule->usermap != NULL && rule->usermap[0] != '\0')
+		return may_map_to_role(rule->usermap, peer)
+				   ? NULL
+				   : psprintf("uses map \"%s\", which has no line for it in pg_ident.conf",
+							  rule->usermap);
+	if (peer != NULL && strcmp(peer, MyProcPort->user_name) != 0)
+		return psprintf("requires peer authentication, but the client runs as user \"%s\"", peer);
+	if (rule->auth_method != uaPassword && rule->auth_method != uaMD5 &&
+		rule->auth_method != uaSCRAM)
+		return NULL;
+	if ((password = get_role_password(MyProcPort->user_name, &detail)) == NULL)
 		return "requires a password, but the role has no valid one";
+	if (rule->auth_method == uaSCRAM && get_password_type(password) == PASSWORD_TYPE_MD5)
+		return "requires SCRAM, but the role has an MD5 password";
 	return NULL;
 }
 

@@ -26,6 +26,8 @@
 #include "utils/builtins.h"
 
 #define POLL_MS 10
+/* A check starts a process, which can take longer than a short nodedb.commit_timeout. */
+#define CHANGE_TIMEOUT_MS Max(nodedb_commit_timeout, 10000)
 #define REPORT_TIMEOUT_MS 2000
 #define REPORTED_BYTES_MAX 500
 #define ROWS_BYTES_MAX (MAILBOX_LARGE_BYTES - 1024)
@@ -43,7 +45,8 @@ enum
 {
 	REPORT_NEEDS_RESTART = 1,
 	REPORT_NEEDS_RELOAD = 2,
-	REPORT_IS_LOCAL = 4
+	REPORT_IS_LOCAL = 4,
+	REPORT_IS_CUSTOM = 8 /* no library defines it, so other nodes may not report it */
 };
 
 typedef struct DataNode
@@ -51,6 +54,7 @@ typedef struct DataNode
 	NdNodeId id;
 	char *name;
 	bool is_connected;
+	List *reported; /* the names in its report that have a dot, as Setting * */
 } DataNode;
 
 /* ---- formats ---- */
@@ -156,6 +160,7 @@ static void report_settings(const Config *config, NdBuf *reply)
 			continue;
 		put_report(reply,
 				   (needs_restart ? REPORT_NEEDS_RESTART : 0) |
+					   (record->flags & GUC_CUSTOM_PLACEHOLDER ? REPORT_IS_CUSTOM : 0) |
 					   (config_is_local(config, record->name) ? REPORT_IS_LOCAL : 0),
 				   record->name, server_value(config, record));
 	}
@@ -217,8 +222,7 @@ static const char *call_node(const DataNode *node, uint8 kind, List *rows, NdRea
 {
 	NodeCall call = {.command = CALL_SETTINGS,
 					 .node = node->id,
-					 .timeout_ms =
-						 kind == REQUEST_REPORT ? REPORT_TIMEOUT_MS : nodedb_commit_timeout,
+					 .timeout_ms = kind == REQUEST_REPORT ? REPORT_TIMEOUT_MS : CHANGE_TIMEOUT_MS,
 					 .needs_connection = true};
 	NdBuf *request = mailbox_begin();
 
@@ -289,7 +293,7 @@ static bool await_node(const DataNode *node, int version, bool is_loaded, uint64
 
 void calls_await_version(int version, bool is_loaded)
 {
-	uint64 end_ms = monotonic_ms() + nodedb_commit_timeout;
+	uint64 end_ms = monotonic_ms() + CHANGE_TIMEOUT_MS;
 	List *nodes = list_data_nodes();
 	ListCell *cell;
 
@@ -302,50 +306,74 @@ void calls_await_version(int version, bool is_loaded)
 							   "caught up.")));
 }
 
-static void return_report(ReturnSetInfo *result, const DataNode *node, NdReader *reply)
+static void return_setting(ReturnSetInfo *result, const DataNode *node, uint8 flags,
+						   const char *name, const char *value)
+{
+	bool is_pending = (flags & (REPORT_NEEDS_RESTART | REPORT_NEEDS_RELOAD)) != 0;
+
+	tuplestore_putvalues(
+		result->setResult, result->setDesc,
+		(Datum[]){CStringGetTextDatum(name), Int32GetDatum((int32) node->id),
+				  CStringGetTextDatum(node->name), CStringGetTextDatum(value != NULL ? value : ""),
+				  CStringGetTextDatum(flags & REPORT_NEEDS_RESTART ? "restart" : "reload"),
+				  BoolGetDatum((flags & REPORT_IS_LOCAL) != 0),
+				  BoolGetDatum(setting_changes_results(name)),
+				  BoolGetDatum(setting_is_always_local(name))},
+		(bool[8]){[3] = value == NULL, [4] = !is_pending});
+}
+
+/* Also adds the node's custom settings to *custom. */
+static void return_report(ReturnSetInfo *result, DataNode *node, NdReader *reply, List **custom)
 {
 	while (nd_reader_left(reply) > 0)
 	{
 		uint8 flags = nd_read_u8(reply);
-		const char *name = printable_text(get_text(reply));
+		char *name = printable_text(get_text(reply));
 		const char *value = printable_text(get_text(reply));
-		bool is_pending = (flags & (REPORT_NEEDS_RESTART | REPORT_NEEDS_RELOAD)) != 0;
 
 		if (reply->failed || name == NULL)
 			return;
-		tuplestore_putvalues(
-			result->setResult, result->setDesc,
-			(Datum[]){CStringGetTextDatum(name), Int32GetDatum((int32) node->id),
-					  CStringGetTextDatum(node->name),
-					  CStringGetTextDatum(value != NULL ? value : ""),
-					  CStringGetTextDatum(flags & REPORT_NEEDS_RESTART ? "restart" : "reload"),
-					  BoolGetDatum((flags & REPORT_IS_LOCAL) != 0),
-					  BoolGetDatum(setting_changes_results(name)),
-					  BoolGetDatum(setting_is_always_local(name))},
-			(bool[8]){[3] = value == NULL, [4] = !is_pending});
+		return_setting(result, node, flags, name, value);
+		if (strchr(name, '.') != NULL)
+			node->reported = lappend(node->reported, setting_make(name, NULL));
+		if (flags & REPORT_IS_CUSTOM)
+			*custom = list_append_unique(*custom, makeString(name));
 	}
+}
+
+/* A custom setting that a node lacks is shown as empty, like one that has been reset. */
+static void return_missing(ReturnSetInfo *result, const DataNode *node, List *custom)
+{
+	ListCell *cell;
+
+	foreach (cell, custom)
+		if (node->reported != NIL && setting_find(node->reported, strVal(lfirst(cell))) == NULL)
+			return_setting(result, node, 0, strVal(lfirst(cell)), "");
 }
 
 Datum nodedb_node_settings(PG_FUNCTION_ARGS)
 {
 	List *nodes = list_data_nodes();
+	List *custom = NIL;
 	ListCell *cell;
 
 	InitMaterializedSRF(fcinfo, 0);
 	foreach (cell, nodes)
 	{
-		const DataNode *node = lfirst(cell);
+		DataNode *node = lfirst(cell);
 		const char *failure;
 		NdReader reply;
 
 		if (!node->is_connected)
 			continue;
 		if ((failure = call_node(node, REQUEST_REPORT, NIL, &reply)) == NULL)
-			return_report((ReturnSetInfo *) fcinfo->resultinfo, node, &reply);
+			return_report((ReturnSetInfo *) fcinfo->resultinfo, node, &reply, &custom);
 		else
 			ereport(WARNING, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 							  errmsg("could not get the settings of node \"%s\"", node->name),
 							  errdetail("%s", failure)));
 	}
+	foreach (cell, nodes)
+		return_missing((ReturnSetInfo *) fcinfo->resultinfo, lfirst(cell), custom);
 	return (Datum) 0;
 }

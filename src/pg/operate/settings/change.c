@@ -1,5 +1,5 @@
 /*
- * change.c: ALTER SYSTEM, nodedb.share_settings() and nodedb.share_hba().
+ * change.c: ALTER SYSTEM, pg_reload_conf(), nodedb.share_settings() and nodedb.share_hba().
  *
  * Invariants:
  * 1. ALTER SYSTEM reaches the cluster only if PostgreSQL would accept it on this node. Any other
@@ -10,6 +10,7 @@
 
 #include "hooks.h"
 #include "state/applier/stuck.h"
+#include "state/member/serving.h"
 
 #include <unistd.h>
 
@@ -19,9 +20,11 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/timeout.h"
 
 PG_FUNCTION_INFO_V1(nodedb_share_settings);
 PG_FUNCTION_INFO_V1(nodedb_share_hba);
+PG_FUNCTION_INFO_V1(settings_reload_conf);
 
 static MemberState member_state(void)
 {
@@ -35,6 +38,8 @@ static int commit_change(ChangeKind kind, List *settings)
 						errmsg("could not change the cluster's configuration from this server"),
 						errdetail("The server is not a working data node; see nodedb.status()."),
 						errhint(SETTINGS_LOCAL_HINT)));
+	/* A mistyped timeout must not prevent its own correction. Each step has a limit of its own. */
+	disable_timeout(STATEMENT_TIMEOUT, false);
 	return table_change(kind, settings);
 }
 
@@ -58,12 +63,18 @@ static bool is_accepted_by_postgresql(const VariableSetStmt *set, const char *va
 		   (record->flags & (GUC_DISALLOW_IN_FILE | GUC_DISALLOW_IN_AUTO_FILE)) == 0;
 }
 
-/* A standby or a restored backup has the version too, but is in no cluster. */
+/* A standby, a restored backup and a removed node have the version too. */
+static bool is_in_cluster(void)
+{
+	return member_state() != MEMBER_NONE && !RecoveryInProgress() &&
+		   serving_check().reason != SERVING_REMOVED;
+}
+
 static bool is_shared(const VariableSetStmt *set)
 {
 	Config config;
 
-	if (member_state() == MEMBER_NONE || RecoveryInProgress())
+	if (!is_in_cluster())
 		return false;
 	config = config_read(false);
 	if (set->kind == VAR_RESET_ALL)
@@ -129,6 +140,18 @@ void settings_utility(UtilityCall *call)
 }
 
 /* ---- functions ---- */
+
+/* As on one server, a session that starts after this call has the new values. */
+Datum settings_reload_conf(PG_FUNCTION_ARGS)
+{
+	int version = config_read(false).version;
+	Datum result = pg_reload_conf(fcinfo);
+
+	if (DatumGetBool(result) && version > config_loaded_version() && is_in_cluster() &&
+		serving_check().reason != SERVING_NO_MAJORITY && !IsInParallelMode())
+		calls_await_version(version, true);
+	return result;
+}
 
 static void share_settings(void *arg)
 {

@@ -126,6 +126,10 @@ bool setting_is_always_local(const char *name)
 {
 	const struct config_generic *record = setting_record(name);
 
+	/* An application's own setting is shared, even if its name looks like that of a path. */
+	if ((record == NULL || (record->flags & GUC_CUSTOM_PLACEHOLDER) != 0) &&
+		strchr(name, '.') != NULL && !is_listed("nodedb.* cron.*", name))
+		return false;
 	return is_listed(local_names, name) || (record != NULL && is_local_record(record));
 }
 

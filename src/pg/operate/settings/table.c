@@ -8,6 +8,7 @@
 
 #include "internal.h"
 #include "state/member/databases.h"
+#include "util/setting_save.h"
 
 #include "access/xact.h"
 #include "executor/spi.h"
@@ -172,6 +173,9 @@ static void store_change(void *arg)
 	NdReader in;
 	ListCell *cell;
 
+	/* ALTER SYSTEM waits for another one, whatever the configuration says. */
+	setting_save("lock_timeout", "0");
+	setting_save("nodedb.row_locks", "on");
 	change->version = take_version();
 	table = table_read();
 	if (change->version == 1 && change->kind != CHANGE_BASES)
