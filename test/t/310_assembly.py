@@ -27,7 +27,7 @@ def write_secret(c, i, text):
 
 
 def manual_settings(c):
-    lines, = manual.blocks("docs/containers.md", "Automatic setup")
+    lines, = manual.blocks("docs/containers.md", "Set the peers and the secret")
     text = "\n".join(lines).replace("/etc/postgresql/nodedb.secret", "{dir}/secret")
     text = text.replace("listen = '10.0.0.1'", "listen = '{host}:{listen}'")
     for i in SERVERS:
