@@ -9,6 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#define LOAD_SECONDS 10
 #define HBA_BYTES_MAX 65536
 
 /* A cluster that does not share its settings lists only the differences that change results. */
@@ -82,7 +83,14 @@ void settings_warn_of_restart(Server *server)
 {
 	char *names = NULL;
 
-	if (server->conn != NULL &&
+	if (server->conn == NULL || !can_list_settings(server))
+		return;
+	/* A new node is ready a moment before it has loaded the cluster's settings. */
+	if (server_wait(
+			server,
+			"SELECT 'the node is loading its settings' FROM nodedb.settings_versions"
+			" WHERE name = 'loaded' AND version > current_setting('nodedb.settings_version')::int",
+			NO_PARAMETERS, deadline_after(LOAD_SECONDS)) &&
 		server_value(server,
 					 "SELECT string_agg(name, ', ' ORDER BY name) FROM pg_settings"
 					 " WHERE pending_restart",

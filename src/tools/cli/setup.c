@@ -450,7 +450,7 @@ ExitStatus command_join(const Options *options)
 		!(recreate_home(&setup) && join_cluster(&setup.server, options, token, replaces)))
 		return report_failed_join(&setup);
 	status = member_await_self(&setup.server, deadline);
-	if (status == EXIT_DONE)
+	if (status == EXIT_DONE && options->witness == NULL)
 		settings_warn_of_restart(&setup.server);
 	return status;
 }
