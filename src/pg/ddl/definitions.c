@@ -25,6 +25,7 @@
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_amop.h"
 #include "catalog/pg_amproc.h"
 #include "catalog/pg_attrdef.h"
@@ -245,10 +246,19 @@ static bool is_derived(const ObjectAddress *object)
 	return object->classId == ConstraintRelationId && is_inherited_constraint(object->objectId);
 }
 
+/* A restore can attach a foreign table on one node only (classify.c). */
+static bool has_local_parent(const ObjectAddress *object)
+{
+	return object->classId == RelationRelationId &&
+		   get_rel_relkind(object->objectId) == RELKIND_FOREIGN_TABLE &&
+		   get_rel_relispartition(object->objectId) &&
+		   ddl_relation_scope(get_partition_parent(object->objectId, true)) == DDL_NODE;
+}
+
 static bool counts(const Definition *item)
 {
 	return exists(&item->object) && ddl_object_scope(&item->object) == DDL_CLUSTER &&
-		   !is_derived(&item->object);
+		   !is_derived(&item->object) && !has_local_parent(&item->object);
 }
 
 /* ---- names ---- */
