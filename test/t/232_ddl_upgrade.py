@@ -79,13 +79,14 @@ def all_databases_share_one_schema_lock(c):
 
 
 @test
+@needs(event_triggers_change_nothing_during_a_script)
 def foreign_servers_are_node_local(c):
     if c.servers[1].programs != released.BIN:
         upgrade(c, 1)
     make(c, "CREATE EXTENSION file_fdw")
-    for node in (1, 2):
-        c.execute(node, FOREIGN % node)
-    equal([c.value(node, "SELECT count(*) FROM pg_foreign_server") for node in c], list("110"))
+    for node in c:
+        equal(c.value(node, "SELECT count(*) FROM pg_foreign_server"), "0")
+        c.execute(node, FOREIGN % 2)
 
 
 @test
