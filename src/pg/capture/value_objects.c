@@ -143,10 +143,10 @@ static bool is_user_index(const NameCatalog *catalog, Oid object)
 }
 
 /* A client must not wait, because REINDEX CONCURRENTLY would in turn wait for its snapshot. */
-static void exclude_reindex(Oid index, bool may_wait)
+void value_objects_exclude_reindex(Oid index)
 {
 	LOCKTAG tag = value_objects_index_lock();
-	LockAcquireResult result = LockAcquire(&tag, RowExclusiveLock, false, !may_wait);
+	LockAcquireResult result = LockAcquire(&tag, RowExclusiveLock, false, MyBackendType == B_BACKEND);
 
 	if (result == LOCKACQUIRE_NOT_AVAIL)
 		ereport(
@@ -243,7 +243,7 @@ static void put_object(ValueEncoder *encoder, const NameCatalog *catalog, Oid ob
 	{
 		encoder->index_oids = lappend_oid(encoder->index_oids, object);
 		if (encoder->use == VALUE_FOR_ROW)
-			exclude_reindex(object, false);
+			value_objects_exclude_reindex(object);
 	}
 	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
 	if (!HeapTupleIsValid(row) || is_plain_number(encoder->use, catalog, object))
@@ -326,7 +326,7 @@ static Oid get_named(ValueDecoder *decoder, const NameCatalog *catalog, int name
 	object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
 	if (MyBackendType != B_BACKEND && is_user_index(catalog, object))
 	{
-		exclude_reindex(object, true);
+		value_objects_exclude_reindex(object);
 		object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
 	}
 	if (OidIsValid(object))

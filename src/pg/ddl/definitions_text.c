@@ -17,6 +17,8 @@
 #include "index_order.h"
 
 #include "capture/index_values.h"
+#include "capture/value_objects.h"
+#include "capture/writeset_internal.h"
 #include "util/catalog_scan.h"
 
 #include "access/relation.h"
@@ -120,6 +122,8 @@ static char *print_default(Relation rel, AttrNumber column)
 /* After a rewrite, or if the origin has sent the rows, no row depends on the value. */
 static char *print_missing_value(Relation rel, AttrNumber column)
 {
+	Oid type = TupleDescAttr(RelationGetDescr(rel), column - 1)->atttypid;
+	const ListCell *index;
 	bool isnull;
 	Datum value;
 	Oid output;
@@ -131,8 +135,11 @@ static char *print_missing_value(Relation rel, AttrNumber column)
 	value = getmissingattr(RelationGetDescr(rel), column, &isnull);
 	if (isnull)
 		return "NULL";
-	getTypeOutputInfo(TupleDescAttr(RelationGetDescr(rel), column - 1)->atttypid, &output,
-					  &is_varlena);
+	/* The existing rows get this value without passing through the log (index_references.h). */
+	if (value_holds_oid_aliases(type))
+		foreach (index, value_codec_encode(type, value, VALUE_FOR_PEER).index_oids)
+			value_objects_exclude_reindex(lfirst_oid(index));
+	getTypeOutputInfo(type, &output, &is_varlena);
 	return quote_literal_cstr(OidOutputFunctionCall(output, value));
 }
 
