@@ -6,8 +6,8 @@ import os
 import tempfile
 import threading
 
-import plain
 from harness import Cluster, equal, fails, long_test, main, poll, setup, test
+import plain
 from pq import Connection
 from scenario import at_event, rebuild_from_copy
 from takeover import FAULTS, failed, measure, runner
@@ -131,6 +131,48 @@ def any_node_manages_a_subscription(c):
         fails("2BP01", c.execute, 3, "DROP ROLE keeper")
         drop(c, source)
         c.execute(3, "DROP ROLE keeper")
+
+
+@long_test
+def two_phase_is_refused(c):
+    with publisher(c) as source:
+        fails("0A000", c.execute, 1, source.create + "WITH (two_phase)")
+        source.has_slots()
+        c.execute(1, source.create + "WITH (two_phase, connect = false)")
+        fails("0A000", c.execute, 2, "ALTER SUBSCRIPTION s ENABLE")
+        c.execute(2, "ALTER SUBSCRIPTION s SET (slot_name = NONE); DROP SUBSCRIPTION s")
+
+
+@long_test
+def a_drop_on_another_node_ends_the_copy(c):
+    with publisher(c) as source:
+        source.execute("ALTER TABLE t ADD wide text DEFAULT repeat('x', 200000)")
+        c.execute(1, """ALTER TABLE t ADD wide text; CREATE FUNCTION slow() RETURNS trigger
+            LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN new; END';
+            CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow();
+            ALTER TABLE t ENABLE ALWAYS TRIGGER slow""")
+        c.execute(1, source.create)
+        poll("the copy", lambda: c.execute(
+            1, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+        drop(c, source)
+        c.execute(1, "SET lock_timeout = '20s'; TRUNCATE t")
+
+
+@long_test
+def a_large_transaction_is_streamed(c):
+    with publisher(c) as source:
+        mode = "parallel" if int(c.value(1, "SHOW server_version_num")) >= 160000 else "on"
+        c.execute(1, source.create + "WITH (streaming = %s)" % mode)
+        await_state(c, 1)
+        rows = "INSERT INTO t SELECT -n, 1 FROM generate_series(1, 3000) n"
+        with Connection(source.server.dsn(), 60) as session:
+            for end, is_killed in (("ROLLBACK", False), ("COMMIT", False), ("COMMIT", True)):
+                session.execute("BEGIN; {0}; SAVEPOINT a; {0}".format(rows))
+                source.reaches(c, 2)
+                with failed(c, runner(c, WORK), "kill") if is_killed else contextlib.nullcontext():
+                    session.execute("ROLLBACK TO a; " + end)
+                    source.equals(c, *c.running())
+        drop(c, source)
 
 
 @test

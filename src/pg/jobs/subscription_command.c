@@ -27,6 +27,7 @@
 #include "access/xlog.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_subscription.h"
+#include "commands/defrem.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "replication/logicallauncher.h"
@@ -318,6 +319,31 @@ static void find_subscription(void *arg)
 	command->slots.id = subscription__id(command->slots.subid);
 }
 
+static bool option_is(List *options, const char *name, bool value)
+{
+	ListCell *cell;
+
+	foreach (cell, options)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, name) == 0)
+			return defGetBoolean(lfirst(cell)) == value;
+	return false;
+}
+
+/* The definition alone is harmless, and a dump can contain it. */
+static bool starts_two_phase(const Command *command)
+{
+	const CreateSubscriptionStmt *create = (CreateSubscriptionStmt *) command->stmt;
+	const AlterSubscriptionStmt *alter = (AlterSubscriptionStmt *) command->stmt;
+
+	if (IsA(command->stmt, CreateSubscriptionStmt))
+		return option_is(create->options, "two_phase", true) &&
+			   !option_is(create->options, "connect", false);
+	return IsA(command->stmt, AlterSubscriptionStmt) && command->slots.id != 0 &&
+		   option_is(alter->options, "enabled", true) &&
+		   GetSubscription(command->slots.subid, false)->twophasestate ==
+			   LOGICALREP_TWOPHASE_STATE_PENDING;
+}
+
 static void begin_command(void *arg)
 {
 	Command *command = arg;
@@ -325,6 +351,12 @@ static void begin_command(void *arg)
 	/* The applier may not have sent the invalidations of the commit that was awaited. */
 	InvalidateSystemCaches();
 	find_subscription(command);
+	if (starts_two_phase(command))
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("subscription \"%s\" cannot use two_phase", command->name),
+						errdetail("PREPARE TRANSACTION is not supported for replicated tables."),
+						errhint("Create the subscription without two_phase. If all its tables are "
+								"local, create it with nodedb.replicate_ddl = off.")));
 	if (command->slots.id == 0)
 		return;
 	/* A local worker takes these locks in the same order. */

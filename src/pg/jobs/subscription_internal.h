@@ -63,6 +63,8 @@ typedef struct PublisherSlots
 
 /* Adapt this process's commands to the publisher, until a call with NULL. It runs no query. */
 extern void subscription__manage_slots(const PublisherSlots *slots);
+/* In a table's worker, before its copy: let other nodes find its connection on the publisher. */
+extern void subscription__name_connection(void);
 
 /* ---- subscription_command.c ---- */
 

@@ -9,6 +9,8 @@
  * 1. A table's slot is named pg_<attempt>_sync_<stream>_<subscription ID>. No name is used twice.
  * 2. A worker drops a slot only after a commit has made it obsolete. An obsolete slot never becomes
  *    needed again, so this is safe even on a node that is out of date.
+ * 3. A table's connection has its slot's name before the start of the copy is committed. So a later
+ *    command finds that connection, although the slot may not exist yet and is inactive during a copy.
  */
 #include "subscription_internal.h"
 
@@ -18,10 +20,16 @@
 #include "access/xact.h"
 #include "replication/logicalworker.h"
 #include "replication/walreceiver.h"
+#include "replication/worker_internal.h"
 #include "storage/ipc.h"
 
 #define DROP_COMMAND "DROP_REPLICATION_SLOT "
 #define RETRY_MS 50
+/* A FROM clause for the publisher: slots and connections, with the process that uses each. */
+#define SLOT_USERS                                                                                 \
+	"(SELECT slot_name::pg_catalog.text, active_pid FROM pg_catalog.pg_replication_slots UNION"    \
+	" SELECT application_name, pid FROM pg_catalog.pg_stat_activity WHERE usename = session_user"  \
+	" AND application_name ~ '^pg_[0-9]+_sync_') u (slot, pid)"
 
 static PublisherSlots own;
 static WalReceiverFunctionsType *original = NULL;
@@ -55,9 +63,10 @@ static List *ask_publisher(WalReceiverConn *connection, const char *query)
 
 static void evict_holder(WalReceiverConn *connection, const char *slot)
 {
-	char *query = psprintf("SELECT pg_catalog.pg_terminate_backend(active_pid)::pg_catalog.text"
-						   " FROM pg_catalog.pg_replication_slots WHERE active AND slot_name = %s",
-						   quote_literal_cstr(slot));
+	char *query =
+		psprintf("SELECT pg_catalog.pg_terminate_backend(pid)::pg_catalog.text"
+				 " FROM " SLOT_USERS " WHERE pid <> pg_catalog.pg_backend_pid() AND slot = %s",
+				 quote_literal_cstr(slot));
 
 	while (ask_publisher(connection, query) != NIL)
 		background_sleep(RETRY_MS);
@@ -94,11 +103,10 @@ static bool is_obsolete(const char *slot)
 
 static void drop_obsolete_slots(void *connection)
 {
-	List *slots = ask_publisher(
-		connection,
-		psprintf("SELECT slot_name::pg_catalog.text FROM pg_catalog.pg_replication_slots"
-				 " WHERE slot_name ~ '^pg_[0-9]+_sync_[0-9]+_" INT64_FORMAT "$'",
-				 own.id));
+	List *slots = ask_publisher(connection,
+								psprintf("SELECT DISTINCT slot FROM " SLOT_USERS
+										 " WHERE slot ~ '^pg_[0-9]+_sync_[0-9]+_" INT64_FORMAT "$'",
+										 own.id));
 	ListCell *cell;
 
 	foreach (cell, slots)
@@ -165,6 +173,15 @@ static bool start_streaming(WalReceiverConn *connection, const WalRcvStreamOptio
 		changed.slotname = table_slot();
 	clean_up_in_worker(connection, changed.slotname);
 	return (original->walrcv_startstreaming)(connection, &changed);
+}
+
+/* The command fails only on a broken connection, which cannot create a slot. */
+void subscription__name_connection(void)
+{
+	if (LogRepWorkerWalRcvConn != NULL)
+		walrcv_clear_result((original->walrcv_exec)(
+			LogRepWorkerWalRcvConn, psprintf("SET application_name = '%s'", table_slot()), 0,
+			NULL));
 }
 
 void subscription__manage_slots(const PublisherSlots *slots)

@@ -46,6 +46,7 @@ static Runner runner;
 static int64 attempt;
 static XLogRecPtr handled_lsn; /* the last LSN that this worker has recorded or rolled back */
 static bool catalogs_changed = true;
+static bool has_failed = false; /* the connection to the publisher is in an unknown state */
 
 static bool is_table_worker(void)
 {
@@ -213,6 +214,8 @@ static void record_commit(void *arg)
 	const char *sql = "SELECT FROM nodedb.subscription_streams" IS_OWN_STREAM;
 
 	catalogs_changed = false;
+	if (change != NULL && is_table_worker() && !has_failed && lsn == InvalidXLogRecPtr)
+		subscription__name_connection();
 	if (change != NULL &&
 		(!subscription__lock(own.id) || !runner_holds(work_name(), runner.term, true)))
 		standby_restart(WAS_REPLACED);
@@ -262,6 +265,7 @@ void subscription_at_xact(XactEvent event)
 	else if (event == XACT_EVENT_ABORT && phase >= PHASE_STARTED && !proc_exit_inprogress)
 	{
 		stop_apply_worker(0, 0);
+		has_failed = true;
 		/* With disable_on_error, another transaction follows, which must not record this LSN. */
 		handled_lsn = Max(handled_lsn, current_lsn());
 		phase = PHASE_STARTED;
