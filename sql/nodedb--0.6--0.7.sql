@@ -56,13 +56,17 @@ COMMENT ON TABLE index_builds IS
 
 -- ---- work that runs on one node at a time (src/pg/state/member/runner.h) ----
 
+CREATE FUNCTION show_cluster_id() RETURNS bigint
+	AS 'MODULE_PATHNAME', 'nodedb_show_cluster_id' LANGUAGE C STABLE;
+COMMENT ON FUNCTION show_cluster_id IS 'The ID of this server''s cluster, or 0 (internal).';
 CREATE TABLE runner_terms (work text COLLATE "C" PRIMARY KEY, node bigint NOT NULL,
-						   term bigint NOT NULL, since timestamptz NOT NULL) USING nodedb;
+						   term bigint NOT NULL, since timestamptz NOT NULL,
+						   cluster_id bigint NOT NULL DEFAULT show_cluster_id()) USING nodedb;
 COMMENT ON TABLE runner_terms IS 'The rows of nodedb.runners, with their terms (internal).';
 REVOKE ALL ON runner_terms FROM PUBLIC;
 CREATE VIEW runners AS
 	SELECT work, node_id, n.name AS node_name, since
-	FROM runner_terms LEFT JOIN nodes n ON node_id = node;
+	FROM runner_terms LEFT JOIN nodes n ON node_id = node AND cluster_id = show_cluster_id();
 COMMENT ON VIEW runners IS 'The node that runs each piece of this database''s once-only work.';
 COMMENT ON COLUMN runners.work IS 'The work, such as pg_cron';
 COMMENT ON COLUMN runners.node_id IS 'The node, or NULL';

@@ -9,6 +9,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import time
 
@@ -65,7 +66,8 @@ def backed_up(c, but=0):
     asked = next(node for node in c.running() if node != but)
     return int(poll("a backup", lambda: c.execute(
         asked, "SELECT node FROM nodedb.runner_terms JOIN nodedb.backups USING (term)"
-        " WHERE work = 'backups' AND node <> $1 AND finished_at < now() - interval '1s'", but),
+        " WHERE work = 'backups' AND cluster_id = nodedb.show_cluster_id()"
+        " AND node <> $1 AND finished_at < now() - interval '1s'", but),
         SECONDS)[0][0])
 
 
@@ -118,7 +120,8 @@ def restore(server, *target, status=0):
 
 def check_restore(c, rows, *target):
     with new_site(c) as (new, server):
-        restore(server, *target)
+        output = restore(server, *target)
+        equal("seconds before the target may be missing" in output, "--time" in target, output)
         equal(new.value(1, "SELECT count(*) FROM receipt"), str(rows))
         equal(pay(new, 1), rows + 1)
 
@@ -194,6 +197,7 @@ def impossible_requests_are_refused(c):
 
 @test
 def a_standby_becomes_a_cluster(c):
+    backed_up(c)
     with new_site(c) as (new, server):
         places = {"10.0.0.2": "127.0.0.1 -U postgres -p %d" % c.servers[2].port,
                   "/srv/standby": server.data, "/srv/restored": server.data,
@@ -202,6 +206,7 @@ def a_standby_becomes_a_cluster(c):
         shell(re.sub("(?m)^re.*\n", "", example("recovery_target_name", places)))
         server.configure(CONF + NODEDB_CONF)
         server.start()
+        c.execute(1, "INSERT INTO nodedb.runner_terms VALUES ('old work', 1, 1, now())")
         rows = pay(c, 1)
         poll("the standby", lambda: new.value(1, "SELECT count(*) FROM receipt") == str(rows))
         fails("25006", pay, new, 1)
@@ -210,6 +215,8 @@ def a_standby_becomes_a_cluster(c):
         new.wait_ready()
         equal(pay(new, 1), rows + 1)
         equal(pay(c, 2), rows + 1)
+        runner = "SELECT node_id FROM nodedb.runners WHERE work = 'old work'"
+        equal((c.value(1, runner), new.value(1, runner)), ("1", None))
 
 
 @long_test
@@ -260,8 +267,43 @@ def a_failing_archive_is_reported_and_moves_to_another_node(c):
     poll("the report", lambda: metric(c, old, "backup_failing"), SECONDS)
     runner = backed_up(c, but=old)
     poll("the end of the old archive", lambda: archiving(c) == [runner])
-    equal(metric(c, old, "backup_failing"), 0)
+    poll("the end of the report", lambda: not metric(c, old, "backup_failing"))
     os.chmod(archive, 0o750)
+
+
+@long_test
+def a_hanging_archive_is_reported_and_moves_to_another_node(c):
+    old = backed_up(c)
+    archiver = int(c.value(old, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'archiver'"))
+    os.kill(archiver, signal.SIGSTOP)
+    try:
+        c.execute(old, "SELECT pg_switch_wal()")
+        backed_up(c, but=old)
+        poll("the report", lambda: "WAL accumulates" in c.value(old, "SELECT nodedb.status()"))
+    finally:
+        os.kill(archiver, signal.SIGCONT)
+    poll("the end of the report", lambda: not metric(c, old, "backup_failing"))
+
+
+@long_test
+def an_archive_without_a_mark_is_restored_with_a_warning(c):
+    runner = backed_up(c)
+    with c.connect(runner) as session:
+        session.execute("BEGIN; LOCK nodedb.archive_mark; DELETE FROM nodedb.archive_mark")
+        worker = int(poll("the worker's wait", lambda: c.execute(
+            runner, "SELECT pid FROM pg_stat_activity"
+            " WHERE backend_type = 'nodedb backup' AND wait_event_type = 'Lock'"))[0][0])
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            session.execute("COMMIT")
+            last = c.value(runner, "SELECT pg_walfile_name(pg_switch_wal() - 1)")
+            poll("the archive",
+                 lambda: c.value(runner, "SELECT last_archived_wal FROM pg_stat_archiver") >= last)
+            with new_site(c) as (_, server):
+                output = restore(server)
+        finally:
+            os.kill(worker, signal.SIGCONT)
+    equal("could never confirm" in output, True, output)
 
 
 @long_test

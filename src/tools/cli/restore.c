@@ -170,6 +170,21 @@ static bool recover_all_data(Restore *r, const Options *options)
 					  repository_time(r->complete_us).text);
 		report_hint("Pass that time to --time.");
 	}
+	else if (options->time != NULL)
+	{
+		report_warning("commits of the last %.3f seconds before the target may be missing",
+					   (double) (text_time_us(options->time) - r->complete_us) / US_PER_SECOND);
+		report_detail("The data is complete until %s. The archiving node may have applied later "
+					  "commits of other nodes only after the target.",
+					  repository_time(r->complete_us).text);
+		report_hint("If you need such a commit, restore to a slightly later time.");
+	}
+	else if (options->restore_point == NULL && r->complete_us == 0)
+	{
+		report_warning("restored the whole archive, but some commits may be missing");
+		report_detail("The archiving node could never confirm that it had all commits, for example "
+					  "because a data group was unavailable.");
+	}
 	else if (options->restore_point == NULL)
 		report_warning("restored all commits until %s; later ones may be missing",
 					   repository_time(r->complete_us).text);
@@ -200,11 +215,7 @@ static bool create_cluster(RestoredServer *restored, int token_file)
 	if (dprintf(token_file, "%s\n", token) < 0)
 		report_warning("could not write the join token, so call nodedb.rotate_token(): %m");
 	free(token);
-	/* The old runners' IDs will belong to other nodes, which may not be set up for their work. */
-	if (member_await_self(server, deadline_after(READY_SECONDS)) == EXIT_DONE &&
-		!server_value(server, "UPDATE nodedb.runner_terms SET node = 0, term = term + 1",
-					  NO_PARAMETERS, NULL))
-		report_warning("could not reset nodedb.runners: %s", server->error);
+	(void) member_await_self(server, deadline_after(READY_SECONDS));
 	return true;
 }
 

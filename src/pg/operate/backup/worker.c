@@ -33,7 +33,7 @@ PG_FUNCTION_INFO_V1(nodedb_holds_all_groups);
 #define FULL_EVERY 7
 #define SWITCH_SECONDS 60 /* stands in for archive_timeout if that is 0 */
 #define RETRY_SECONDS 60  /* after a failure, the other nodes have this long to do better */
-#define ARCHIVE_FAILURE_SECONDS 30
+#define ARCHIVE_FAILURE_SECONDS 60 /* as pgBackRest's default archive-timeout */
 #define OVERLAP_SECONDS 5 /* covers differences between clocks, and pgBackRest's rounding */
 
 /* The worker writes all fields. */
@@ -76,6 +76,8 @@ typedef struct BackupWorker
 	char failure[sizeof(((BackupStatus *) NULL)->problem)];
 	TimestampTz archive_needed_at;
 	TimestampTz archive_worked_at;
+	int64 archived_count;
+	bool archiver_hangs; /* it does not even run the command that discards the WAL */
 	TimestampTz switched_at;
 	char final_segment[MAXFNAMELEN]; /* archiving ends after this segment; or empty */
 } BackupWorker;
@@ -131,6 +133,8 @@ static void publish_status(const BackupWorker *w)
 	const char *problem = w->has_runner ? NULL : find_obstacle(w);
 	BackupStatus status = {0};
 
+	if (w->archiver_hangs)
+		problem = "End this node's hanging archive command, because WAL accumulates.";
 	if (problem != NULL || w->failed_at > w->last_at)
 		strlcpy(status.problem, problem != NULL ? problem : w->failure, sizeof(status.problem));
 	SpinLockAcquire(&shared->lock);
@@ -293,16 +297,31 @@ static bool finish_archive(BackupWorker *w)
 	return !XLogArchiveIsBusy(w->final_segment);
 }
 
+/* PostgreSQL counts no failure for a command that hangs, crashes or is missing, so watch progress. */
+static bool archive_is_stuck(BackupWorker *w)
+{
+	int64 count = pgstat_fetch_stat_archiver()->archived_count;
+	char newest[MAXFNAMELEN];
+	XLogSegNo current;
+
+	XLByteToSeg(GetFlushRecPtr(NULL), current, wal_segment_size);
+	XLogFileName(newest, GetWALInsertionTimeLine(), current - 1, wal_segment_size);
+	if (count != w->archived_count || !XLogArchiveIsReady(newest))
+		w->archive_worked_at = GetCurrentTimestamp();
+	w->archived_count = count;
+	return has_passed(w->archive_worked_at, ARCHIVE_FAILURE_SECONDS);
+}
+
 static void tend_archive(void *arg)
 {
 	BackupWorker *w = arg;
-	const PgStat_ArchiverStats *archiver = pgstat_fetch_stat_archiver();
 	Archiving archiving = pgbackrest_archiving();
-	bool is_failing;
+	bool is_idle = archiving == ARCHIVING_IDLE && XLogArchivingActive();
+	bool is_failing = archive_is_stuck(w);
 
-	if (archiver->last_failed_timestamp <= archiver->last_archived_timestamp)
-		w->archive_worked_at = GetCurrentTimestamp();
-	is_failing = has_passed(w->archive_worked_at, ARCHIVE_FAILURE_SECONDS);
+	w->archiver_hangs = is_idle && is_failing;
+	if (is_idle)
+		return;
 	if (archiving != ARCHIVING_ACTIVE || !XLogArchivingActive())
 	{
 		/* Without a command, PostgreSQL would keep all WAL. */
@@ -321,7 +340,7 @@ static void tend_archive(void *arg)
 	w->archive_needed_at = GetCurrentTimestamp();
 	w->final_segment[0] = '\0';
 	if (is_failing && w->is_runner)
-		note_failure(w, "The archive command keeps failing");
+		note_failure(w, "The archive command fails or hangs");
 	if (XLogArchiveTimeout == 0 && !is_failing && has_passed(w->switched_at, SWITCH_SECONDS))
 	{
 		(void) RequestXLogSwitch(false);

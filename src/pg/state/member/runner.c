@@ -11,6 +11,8 @@
 
 #include "utils/lsyscache.h"
 
+PG_FUNCTION_INFO_V1(nodedb_show_cluster_id);
+
 /* A runner keeps its work through a shorter problem. */
 #define GRACE_MS 2000
 /* After a longer pause of the caller, its earlier observations say nothing. */
@@ -22,6 +24,12 @@ bool runners_are_available(void)
 		   pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE &&
 		   databases_current_is_replicated() && OidIsValid(nodedb_am_oid()) &&
 		   OidIsValid(get_relname_relid("runner_terms", nodedb_schema_oid()));
+}
+
+/* show_cluster_id() returns bigint. */
+Datum nodedb_show_cluster_id(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_INT64(nodedb_shared != NULL ? (int64) nodedb_shared->cluster_id : 0);
 }
 
 static bool peer_is_ready(NdNodeId node)
@@ -46,7 +54,8 @@ static NdNodeId read_term(Runner *runner)
 	int64 term = 0;
 	bool is_null;
 
-	if (internal_run("SELECT node, term FROM nodedb.runner_terms WHERE work = $1",
+	if (internal_run("SELECT CASE cluster_id WHEN nodedb.show_cluster_id() THEN node ELSE 0 END,"
+					 " term FROM nodedb.runner_terms WHERE work = $1",
 					 ARGUMENTS(ARGUMENT_TEXT(runner->work))) > 0)
 	{
 		node = (NdNodeId) DatumGetInt64(internal_value(0, 1, &is_null));
@@ -64,8 +73,8 @@ static void begin_term(const Runner *runner, NdNodeId node)
 	internal_run(
 		runner->term == 0
 			? "INSERT INTO nodedb.runner_terms VALUES ($1, $2, 1, now()) ON CONFLICT DO NOTHING"
-			: "UPDATE nodedb.runner_terms SET node = $2, term = term + 1, since = now()"
-			  " WHERE work = $1 AND term = $3",
+			: "UPDATE nodedb.runner_terms SET node = $2, term = term + 1, since = now(),"
+			  " cluster_id = DEFAULT WHERE work = $1 AND term = $3",
 		ARGUMENTS(ARGUMENT_TEXT(runner->work), ARGUMENT_INT8(node), ARGUMENT_INT8(runner->term)));
 }
 

@@ -11,6 +11,7 @@
  * 2. A stalled or partitioned node may still believe that it is the runner. However, a transaction
  *    that has called runner_fence() commits before the next term begins, or not at all.
  * 3. Only a ready node takes over, so never a witness or a drained node.
+ * 4. A row from another cluster's backup has no runner, because its node ID now means another node.
  */
 #ifndef NODEDB_RUNNER_H
 #define NODEDB_RUNNER_H
