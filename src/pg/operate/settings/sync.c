@@ -26,6 +26,7 @@
 #define RETRY_MS 1000
 #define RELOAD_WAIT_MS 1000
 #define LOGIN_WAIT_MS 2000
+#define FIRST_LOGIN_WAIT_MS 60000
 
 typedef struct SyncShared
 {
@@ -212,6 +213,9 @@ static bool store_settings(Round *round)
 		settings_forget_cluster();
 		return true;
 	}
+	/* A new node's own settings could misread a client's dates, and its checks can be slow. */
+	if (config.version == 0)
+		pg_atomic_write_u64(&shared->login_end_ms, monotonic_ms() + FIRST_LOGIN_WAIT_MS);
 	round->must_reload = write_files(&config, &table) && table.loaded >= table.stored;
 	/* Asking once is enough. A reload that fails would otherwise be repeated forever. */
 	if (loaded < table.loaded && signaled_version != table.loaded)
