@@ -146,7 +146,8 @@ static bool is_user_index(const NameCatalog *catalog, Oid object)
 void value_objects_exclude_reindex(Oid index)
 {
 	LOCKTAG tag = value_objects_index_lock();
-	LockAcquireResult result = LockAcquire(&tag, RowExclusiveLock, false, MyBackendType == B_BACKEND);
+	LockAcquireResult result =
+		LockAcquire(&tag, RowExclusiveLock, false, MyBackendType == B_BACKEND);
 
 	if (result == LOCKACQUIRE_NOT_AVAIL)
 		ereport(
