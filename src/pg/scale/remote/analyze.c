@@ -450,11 +450,13 @@ void statistics_execute_request(StringInfo body)
 	if (rel->rd_rel->relowner == get_role_oid(owner, true))
 	{
 		Rights rights = rights_of_role(rel->rd_rel->relowner, search_path);
+		bool was_read_only = XactReadOnly;
 
 		setting_save("default_statistics_target", target);
 		/* An index function's writes have been made by the client's command. */
-		setting_save("transaction_read_only", "on");
+		XactReadOnly = true;
 		analyze_for_request(rel);
+		XactReadOnly = was_read_only;
 		rights_back(&rights);
 	}
 	relation_close(rel, NoLock);
