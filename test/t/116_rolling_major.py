@@ -33,6 +33,12 @@ SCHEMA = """
 CREATE TYPE mood AS ENUM ('a', 'b');
 CREATE TYPE pair AS (a int, b text);
 CREATE TYPE stay AS (length interval);
+-- ANALYZE fails for this table since PostgreSQL 17, which restricts the search_path.
+CREATE FUNCTION first_mood(int) RETURNS text IMMUTABLE LANGUAGE plpgsql
+    AS 'BEGIN RETURN enum_first(NULL::mood); END';
+CREATE TABLE awkward (n int);
+CREATE INDEX ON awkward (first_mood(n));
+INSERT INTO awkward VALUES (1);
 CREATE TABLE counter (id text PRIMARY KEY, n int);
 INSERT INTO counter VALUES ('hot', 0);
 CREATE TABLE keys AS SELECT %s WITH NO DATA;
@@ -48,6 +54,8 @@ CREATE TABLE spread (id int PRIMARY KEY, n int);
 INSERT INTO spread SELECT g, 0 FROM generate_series(1, 20) g;
 CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2 * $1; END';
 CREATE INDEX ON scratch (twice(n));
+CREATE FOREIGN DATA WRAPPER wrapper;
+CREATE SERVER far FOREIGN DATA WRAPPER wrapper;
 SELECT lo_from_bytea(4711, 'Dear');
 """ % ", ".join("%s AS c%d" % (value, n) for n, value in enumerate(VALUES)) + "".join(
     "CREATE UNIQUE INDEX ON keys (c%d);" % n for n in range(len(VALUES)))
@@ -159,8 +167,11 @@ def upgrade(c, i, *more, **expected):
 def upgrade_and_compare(c, i):
     server = c.servers[i]
     before = {row[0] for row in sql(c, i, MARKS)}
+    ctid = sql(c, i, "SELECT ctid FROM pinned%d" % i)[0][0]
     upgrade(c, i, says="runs PostgreSQL 18")
     server.programs = BIN
+    assert sql(c, i, "SELECT 1 FROM pg_stats WHERE tablename = 'pinned%d'" % i)
+    equal(len(sql(c, i, "DELETE FROM pinned%d WHERE ctid = '%s' RETURNING 1" % (i, ctid))), 1)
     equal({row[0] for row in sql(c, i, MARKS)} ^ before, set())
     equal(c.value(i, "SELECT count(*) FROM note", database="unrelated"), "100")
     equal([name[:5] for name in os.listdir(server.dir + "/spare")], ["PG_18"])
@@ -171,6 +182,7 @@ def check_commands_while_mixed(c):
     for i in 1, 3:
         for command in ("CREATE TABLE later ()", "CREATE ROLE later", "CREATE DATABASE later",
                         "CREATE INDEX CONCURRENTLY ON scratch (n)", "GRANT ALL ON scratch TO clerk",
+                        "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = off)",
                         "SELECT nodedb.create_distributed_table('counter', 'id', 2)"):
             assert "major upgrade" in str(fails("55000", sql, c, i, command)), command
         fails("55000", lambda: c.execute(i, "CREATE ROLE later", database="unrelated"))
@@ -181,6 +193,10 @@ def check_commands_while_mixed(c):
                         "ALTER SYSTEM SET work_mem = '%dMB'" % (10 + i), "SELECT pg_reload_conf()"):
             sql(c, i, command)
         poll("the setting", lambda: sql(c, 4 - i, "SHOW work_mem")[0][0] == "%dMB" % (10 + i))
+        statistics = "SELECT 1 FROM pg_stats WHERE tablename = 'pinned%d' AND null_frac > 0" % i
+        sql(c, i, "INSERT INTO pinned%d VALUES (NULL)" % i)
+        sql(c, i, "ANALYZE pinned%d" % i)
+        poll("the other version's statistics", lambda: sql(c, 4 - i, statistics))
         nodedb(c.servers[i], "status", says="upgrading from PostgreSQL")
         upgrade(c, i, "--cancel", status=1, says="cannot cancel")
     fails("22023", c.execute, 3, "ALTER SYSTEM SET enable_self_join_elimination = off")
@@ -220,6 +236,7 @@ def check_upgraded(c):
 def upgrade_all(major):
     with old_cluster(major) as c:
         sql(c, 3, LOCAL_OBJECTS)
+        sql(c, 1, "".join("CREATE TABLE pinned%d AS SELECT 1 AS n;" % i for i in c))
         with Load(c) as load:
             for i in 3, 1, 2:
                 with load.without(i):
@@ -272,6 +289,11 @@ def refusals_change_nothing(_):
             sql(c, 3, drop)
         nodedb(c.servers[1], *arguments(c.servers[3]), status=1, says="does not run in")
         upgrade(c, 3, "--check", says="can be upgraded")
+        c.execute(3, "ALTER SYSTEM SET nodedb.backup_interval = '1d'")
+        c.execute(3, "SELECT pg_reload_conf()")
+        poll("the setting", lambda: sql(c, 3, "SHOW nodedb.backup_interval")[0][0] == "1d")
+        os.symlink("/bin/false", c.dir + "/pgbackrest")
+        upgrade(c, 3, status=1, says="backups would fail", PATH=c.dir + ":" + os.environ["PATH"])
         c.stop(2)
         upgrade(c, 3, "-t", "2", status=1, says="not safe to stop")
         c.start(2)
@@ -349,6 +371,19 @@ def copies_come_from_the_same_version(_):
         fails("55000", sql, c, c.add(), "CREATE TABLE later ()")
         assert "files are incompatible" not in c.log(3) + c.log(4)
         same_everywhere(c, "spread", database="shop")
+
+
+@test
+def new_node_does_not_keep_replayed_schema_changes(_):
+    """In scope database a node joins by the log, whose commands now give other constraint names."""
+    with Cluster(programs=old_programs(15), scope="database", tidy="node 4 needs a copy") as c:
+        c.execute(1, "CREATE TABLE draft (n int NOT NULL); ALTER TABLE draft RENAME TO final")
+        for i in c:
+            os.chmod(c.servers[i].log, 0o666)
+            upgrade(c, i)
+        c.programs = BIN
+        c.add()
+        c.check_nodes()
 
 
 def register_with_debian(c, server):

@@ -8,6 +8,7 @@
 #include "ddl/ddl.h"
 #include "ddl/reserve.h"
 #include "ddl/schema_keys.h"
+#include "operate/copy/copy.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "state/member/major_upgrade.h"
@@ -52,12 +53,30 @@ static void check_change(int current, int wanted)
 						errhint("Upgrade the remaining nodes, or resume or remove that node.")));
 }
 
+/*
+ * A node of scope database that joins after the upgrade can have replayed the old version's schema
+ * changes, with other results. So it requests a copy, and is stuck until that arrives.
+ */
+static void refuse_replayed_history(int target)
+{
+	if (target == 0 || target > OWN_MAJOR)
+		return;
+	if (!copy_is_wanted() && copy_stopped(NULL, NULL) == COPY_FAILURE_NONE)
+		copy_request(false, false);
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("this node needs a copy, because the cluster's schema is older than "
+						   "its upgrade to PostgreSQL %d",
+						   target)));
+}
+
 /* set_upgrade_target(major int): 0 cancels the upgrade. The other nodes replay the call. */
 Datum nodedb_set_upgrade_target(PG_FUNCTION_ARGS)
 {
 	int wanted = PG_GETARG_INT32(0);
 
-	if (!apply_active)
+	if (apply_active)
+		refuse_replayed_history(wanted);
+	else
 	{
 		session_check_node();
 		ddl_reserve_keys(schema_keys_of_cluster());

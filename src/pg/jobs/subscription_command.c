@@ -20,6 +20,7 @@
 #include "shmem.h"
 #include "standby.h"
 #include "util/commit_action.h"
+#include "state/member/major_upgrade.h"
 #include "state/member/runner.h"
 #include "util/process_mode.h"
 
@@ -205,6 +206,7 @@ Datum nodedb_share_subscription(PG_FUNCTION_ARGS)
 
 	session_check_node();
 	ddl_reserve_schema();
+	major_upgrade_refuse_schema_change();
 	session_internal_begin(&caller);
 	share_subscription(get_subscription_oid(NameStr(*PG_GETARG_NAME(0)), false), ERROR);
 	session_internal_end(&caller);
@@ -407,6 +409,9 @@ void subscription_utility(UtilityCall *call)
 		return;
 	}
 	ddl_reserve_schema();
+	/* The columns of pg_subscription differ between versions, so an upgrade begins with no rows. */
+	if (IsA(command.stmt, CreateSubscriptionStmt))
+		major_upgrade_refuse_schema_change();
 	session_internal(begin_command, &command);
 	subscription__manage_slots(command.slots.id != 0 ? &command.slots : NULL);
 	PG_TRY();

@@ -251,6 +251,24 @@ static bool roll_back(Upgrade *u)
 	return remove_work_directory();
 }
 
+/* One table can end a database's ANALYZE, as when its index function needs the search_path. */
+static bool analyze_each_table(Server *server, Operation analyze)
+{
+	PGresult *tables = server_query(server,
+									"SELECT oid::regclass FROM pg_class WHERE relpersistence <> 't'"
+									" AND relkind IN ('r', 'm', 'p') AND NOT relispartition",
+									NO_PARAMETERS);
+
+	for (int i = 0; i < PQntuples(tables) && server->conn != NULL && !interrupt_pending(); i++)
+	{
+		analyze.sql = format("ANALYZE %s", PQgetvalue(tables, i, 0));
+		if (!server_run(server, analyze, NULL))
+			report_warning("could not analyze %s in database \"%s\": %s", PQgetvalue(tables, i, 0),
+						   server->database, server->error);
+	}
+	return tables != NULL && server->conn != NULL;
+}
+
 /* Without statistics, the node's first clients would get bad plans. */
 static bool analyze_databases(Upgrade *u)
 {
@@ -264,7 +282,8 @@ static bool analyze_databases(Upgrade *u)
 
 	report_step("collecting statistics");
 	for (int i = 0; i < PQntuples(names) && !interrupt_pending(); i++)
-		if (!server_visit(server, PQgetvalue(names, i, 0)) || !server_run(server, analyze, NULL))
+		if (!server_visit(server, PQgetvalue(names, i, 0)) ||
+			!(server_run(server, analyze, NULL) || analyze_each_table(server, analyze)))
 			report_warning("run ANALYZE in database \"%s\": %s", server->database, server->error);
 	return (names != NULL && server_reconnect(server, server->home)) || report_failure(u);
 }
@@ -323,9 +342,23 @@ static bool cancel_upgrade(Upgrade *u)
 	return true;
 }
 
+/* When a node that has just started learns of its drain, it ends the sessions that it has then. */
+static bool reopen_node(Upgrade *u)
+{
+	if (!restart_old_server(u))
+		return false;
+	return (server_wait(&u->server,
+						"SELECT 'the node is not ready: ' || coalesce(reason, state) FROM" MEMBERS
+						"WHERE is_self AND NOT " MEMBER_IN_ORDER
+						" AND reason IS DISTINCT FROM 'drained' AND state <> 'drained'",
+						NO_PARAMETERS, step_deadline(u)) &&
+			server_reconnect(&u->server, u->server.home)) ||
+		   report_failure(u);
+}
+
 static bool begin_upgrade(Upgrade *u)
 {
-	if (fact_is("phase", "converting") ? !restart_old_server(u) : !open_node(u))
+	if (fact_is("phase", "converting") ? !reopen_node(u) : !open_node(u))
 		return false;
 	if (u->options->check != NULL)
 		return check_all(u) && puts("the node can be upgraded") >= 0;

@@ -22,6 +22,8 @@ static const char facts_sql[] =
 	" pg_size_bytes(current_setting('wal_segment_size')) >> 20 AS segment_mb,"
 	" coalesce(nullif(current_setting('nodedb.directory'), ''), 'nodedb') AS log_directory,"
 	" current_setting('archive_mode') AS archive_mode,"
+	" current_setting('nodedb.backup_interval') AS backup_interval,"
+	" left(pg_walfile_name(pg_current_wal_insert_lsn()), 8) AS timeline,"
 	" pg_read_file('postmaster.pid') AS pid_file,"
 	" EXISTS (SELECT FROM pg_tablespace WHERE starts_with(pg_tablespace_location(oid),"
 	"  current_setting('data_directory') || '/')) AS has_inner_tablespace,"
@@ -224,6 +226,25 @@ static bool check_configuration(const Upgrade *u)
 	return host_write(NEW_DATA "/postgresql.auto.conf", "");
 }
 
+/* Without its configuration and environment, pgBackRest cannot reach the real repository. */
+static bool check_pgbackrest(const Upgrade *u)
+{
+	static const char script[] =
+		"exec env -i PATH=\"$PATH\" pgbackrest stanza-create --no-config --no-online --stanza=check"
+		" --log-level-file=off --pg1-path=\"$0\" --repo1-path=\"$1\" --lock-path=\"$1\"";
+
+	if (u->self.is_witness || fact_is("backup_interval", "0") || fact_is("archive_mode", "off"))
+		return true;
+	if (!host_remove(WORK "/repository"))
+		return false;
+	return host_run(RUN_HELPER,
+					WORDS("/bin/sh", "-c", script, format("%s/" NEW_DATA, u->data),
+						  format("%s/" WORK "/repository", u->data)),
+					NULL) ||
+		   FAIL("Install a pgBackRest that supports this version, or reset nodedb.backup_interval.",
+				"scheduled backups would fail with PostgreSQL %d", u->new_major);
+}
+
 static bool check_files(void)
 {
 	glob_t entries = host_list(NEW_DATA "/*");
@@ -248,6 +269,6 @@ static bool check_files(void)
 bool upgrade_check_new_version(Upgrade *u)
 {
 	return check_files() && check_stored_settings(u) && check_configuration(u) &&
-		   check_compression(u) && upgrade_check_collations(u) &&
+		   check_compression(u) && check_pgbackrest(u) && upgrade_check_collations(u) &&
 		   (u->self.is_witness || upgrade_run_pg_upgrade(u, true));
 }

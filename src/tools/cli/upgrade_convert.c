@@ -19,6 +19,8 @@
 /* Leaves room for the file name in a sockaddr_un. */
 #define SOCKET_DIRECTORY_MAX 85
 #define REPORT_BYTES_MAX 1500
+/* Does not match the history of a timeline. */
+#define SEGMENT_FILES "0???????[!.]*"
 
 /* The rows of a query in the old database become the table "old" in the new one. */
 typedef struct Carried
@@ -220,6 +222,15 @@ static bool copy_files(const char *pattern, const char *directory)
 	return host_sync(directory);
 }
 
+/* pg_upgrade returns to timeline 1, but nodedb takes another timeline for another node's rows. */
+static bool keep_timeline(const Upgrade *u)
+{
+	return host_run(RUN_HELPER,
+					WORDS(format("%s/pg_resetwal", u->new_bindir), "-D", (NEW_DATA), "-l",
+						  format("%s%016d", fact_get("timeline"), 0)),
+					NULL);
+}
+
 bool upgrade_convert(const Upgrade *u)
 {
 	report_step("running pg_upgrade");
@@ -231,7 +242,7 @@ bool upgrade_convert(const Upgrade *u)
 						   format("COPY (SELECT system_identifier FROM pg_control_system())"
 								  " TO '%s/" WORK "/answer'",
 								  u->data)) &&
-		   fact_set("identifier", fact_get("answer"));
+		   fact_set("identifier", fact_get("answer")) && keep_timeline(u);
 }
 
 bool upgrade_undo_conversion(void)
@@ -290,7 +301,7 @@ bool upgrade_exchange(void)
 			return false;
 	}
 	/* pg_wal can be on another disk. */
-	return host_remove("pg_wal/0*") && host_remove("pg_wal/*/0*") &&
+	return host_remove("pg_wal/" SEGMENT_FILES) && host_remove("pg_wal/*/" SEGMENT_FILES) &&
 		   copy_files(NEW_DATA "/pg_wal/*", "pg_wal") &&
 		   reassign_identity(fact_get("log_directory")) && reassign_identity("nodedb.member");
 }
