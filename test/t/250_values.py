@@ -400,7 +400,9 @@ def a_stored_index_keeps_its_oid(c):
         rebuild.start("REINDEX INDEX CONCURRENTLY indexed_code_key")
         poll("the rebuild", lambda: c.value(1, "SELECT to_regclass('indexed_code_key_ccnew')"))
         fails("55006", c.execute, 1, insert)
-        fails("55006", c.execute, 1, "ALTER TABLE todo ADD i regclass DEFAULT 'indexed_code_key'")
+        for node in 1, 2:
+            fails("55006", c.execute, node,
+                  "ALTER TABLE todo ADD i regclass DEFAULT 'indexed_code_key'")
         c.execute(2, insert)
         equal(rebuild.end(), "57014")
     everywhere(c, "SELECT string_agg(indexes::text, '' ORDER BY indexes::text) FROM todo"

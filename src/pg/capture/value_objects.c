@@ -142,12 +142,10 @@ static bool is_user_index(const NameCatalog *catalog, Oid object)
 		   get_rel_relkind(object) == RELKIND_INDEX;
 }
 
-/* A client must not wait, because REINDEX CONCURRENTLY would in turn wait for its snapshot. */
-void value_objects_exclude_reindex(Oid index)
+void value_objects_exclude_reindex(Oid index, bool may_wait)
 {
 	LOCKTAG tag = value_objects_index_lock();
-	LockAcquireResult result =
-		LockAcquire(&tag, RowExclusiveLock, false, MyBackendType == B_BACKEND);
+	LockAcquireResult result = LockAcquire(&tag, RowExclusiveLock, false, !may_wait);
 
 	if (result == LOCKACQUIRE_NOT_AVAIL)
 		ereport(
@@ -244,7 +242,7 @@ static void put_object(ValueEncoder *encoder, const NameCatalog *catalog, Oid ob
 	{
 		encoder->index_oids = lappend_oid(encoder->index_oids, object);
 		if (encoder->use == VALUE_FOR_ROW)
-			value_objects_exclude_reindex(object);
+			value_objects_exclude_reindex(object, false);
 	}
 	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
 	if (!HeapTupleIsValid(row) || is_plain_number(encoder->use, catalog, object))
@@ -327,7 +325,7 @@ static Oid get_named(ValueDecoder *decoder, const NameCatalog *catalog, int name
 	object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
 	if (MyBackendType != B_BACKEND && is_user_index(catalog, object))
 	{
-		value_objects_exclude_reindex(object);
+		value_objects_exclude_reindex(object, true);
 		object = GetSysCacheOid(name_cache, 1, keys[0], keys[1], keys[2], keys[3]);
 	}
 	if (OidIsValid(object))

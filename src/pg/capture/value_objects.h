@@ -44,8 +44,8 @@ extern Oid value_objects_get(ValueDecoder *decoder, Oid type);
  * CONCURRENTLY holds it in SHARE mode (ddl/index_references.h).
  */
 extern LOCKTAG value_objects_index_lock(void);
-/* Take it in order to store this OID. A client gets an error instead of waiting. */
-extern void value_objects_exclude_reindex(Oid index);
+/* Take it in order to store this OID. Waiting is for rows that have already been accepted. */
+extern void value_objects_exclude_reindex(Oid index, bool may_wait);
 
 extern void value_objects_put_label(ValueEncoder *encoder, Oid label);
 /* Returns InvalidOid if the enum has no such label. */

@@ -138,7 +138,7 @@ static char *print_missing_value(Relation rel, AttrNumber column)
 	/* The existing rows get this value without passing through the log (index_references.h). */
 	if (value_holds_oid_aliases(type))
 		foreach (index, value_codec_encode(type, value, VALUE_FOR_PEER).index_oids)
-			value_objects_exclude_reindex(lfirst_oid(index));
+			value_objects_exclude_reindex(lfirst_oid(index), false);
 	getTypeOutputInfo(type, &output, &is_varlena);
 	return quote_literal_cstr(OidOutputFunctionCall(output, value));
 }
