@@ -36,17 +36,23 @@ def await_run(c, node, job, since):
         MINUTE_SECONDS)[0][0])
 
 
+def term_start(c, node):
+    """The previous runner may have started late, and then has run the @reboot jobs too."""
+    return c.value(node, "SELECT extract(epoch FROM since) FROM nodedb.runners"
+                         " WHERE work = 'pg_cron'")
+
+
 def fails_over(c, faults):
     install(c)
     for job in range(5):
         schedule(c, runner(c, "pg_cron"), "start%d" % job, "@reboot")
     for fault in faults:
-        start = time.time()
         measure(c, "pg_cron", fault, lambda node: equal(
-            await_run(c, node, "start0", start), c.servers[runner(c, "pg_cron", node)].port))
+            await_run(c, node, "start0", term_start(c, node)),
+            c.servers[runner(c, "pg_cron", node)].port))
         poll("the history", lambda: c.value(
             1, "SELECT count(*) FROM cron.job_run_details WHERE status = 'succeeded'"
-               " AND start_time > to_timestamp($1)", start) == "5")
+               " AND start_time > to_timestamp($1)", term_start(c, 1)) == "5")
     same_everywhere(c, "cron.job", "cron.job_run_details")
     c.execute(1, "SELECT cron.unschedule(jobid) FROM cron.job")
 
