@@ -84,6 +84,10 @@ const AdoptionCheck adoption_checks[] = {
 			  " WHERE NOT i.indisvalid AND c.relkind = 'i'",
 	 "It is invalid, and other nodes get it in that state. Drop it or rebuild it first."},
 	{"limited", true,
+	 "SELECT format('subscription %I', subname) FROM pg_catalog.pg_subscription"
+	 " WHERE subtwophasestate <> 'd'",
+	 "It would stop at the first prepared transaction. Recreate it without two_phase."},
+	{"limited", true,
 	 "SELECT 'setting max_prepared_transactions'"
 	 " WHERE current_setting('max_prepared_transactions') <> '0'",
 	 "PREPARE TRANSACTION fails for a transaction that has used a replicated table."},
