@@ -13,6 +13,7 @@
 #include "state/member/conversion.h"
 #include "state/member/major_upgrade.h"
 #include "state/applier/aside_list.h"
+#include "jobs/jobs.h"
 #include "operate/compare/compare.h"
 #include "operate/settings/settings.h"
 #include "state/member/damage.h"
@@ -597,4 +598,14 @@ int
 major_upgrade_cluster_version(void)
 {
 	return OWN_MAJOR;
+}
+
+void
+cron_row_applied(Relation rel)
+{
+}
+
+void
+subscription_row_applied(Relation rel, TupleTableSlot *slot)
+{
 }
