@@ -20,7 +20,8 @@ WITHOUT_DATABASE = {"raft worker", "guard", "http", "copy cleaner", "queue worke
                     "copy sender", "vacuum pacer", "assembler"}
 WITHOUT_USER_CODE = {"leases", "slots", "role commands", "notifier", "stream barriers", "survey",
                      "database cleanup", "token sweep", "comparison queue", "copy receiver",
-                     "copy inspector", "copy planner", "database builder", "assembly step"}
+                     "copy inspector", "copy planner", "database builder", "assembly step",
+                     "backup"}
 WITH_USER_CODE = {"applier", "parallel applier", "bulk applier", "prefetcher", "branch",
                   "index builder", "shard builder", "database task", "replica mover", "statistics",
                   "comparer", "reader", "repair", "index rebuilder"}
