@@ -61,7 +61,7 @@ CREATE FUNCTION show_cluster_id() RETURNS bigint
 COMMENT ON FUNCTION show_cluster_id IS 'The ID of this server''s cluster, or 0 (internal).';
 CREATE TABLE runner_terms (work text COLLATE "C" PRIMARY KEY, node bigint NOT NULL,
 						   term bigint NOT NULL, since timestamptz NOT NULL,
-						   cluster_id bigint NOT NULL DEFAULT show_cluster_id()) USING nodedb;
+						   cluster_id bigint NOT NULL) USING nodedb;
 COMMENT ON TABLE runner_terms IS 'The rows of nodedb.runners, with their terms (internal).';
 REVOKE ALL ON runner_terms FROM PUBLIC;
 CREATE VIEW runners AS

@@ -206,7 +206,8 @@ def a_standby_becomes_a_cluster(c):
         shell(re.sub("(?m)^re.*\n", "", example("recovery_target_name", places)))
         server.configure(CONF + NODEDB_CONF)
         server.start()
-        c.execute(1, "INSERT INTO nodedb.runner_terms VALUES ('old work', 1, 1, now())")
+        c.execute(1, "INSERT INTO nodedb.runner_terms"
+                     " VALUES ('old work', 1, 1, now(), nodedb.show_cluster_id())")
         rows = pay(c, 1)
         poll("the standby", lambda: new.value(1, "SELECT count(*) FROM receipt") == str(rows))
         fails("25006", pay, new, 1)

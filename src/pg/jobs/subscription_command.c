@@ -188,7 +188,8 @@ static void share_subscription(Oid subid, int level)
 	/* Writing the old progress row settles a last commit whose outcome is still unknown. */
 	internal_run(
 		"INSERT INTO nodedb.subscriptions VALUES ($1, $3, $5, 0);"
-		"INSERT INTO nodedb.runner_terms VALUES ('" SUBSCRIPTION_WORK "' || $3, $4, 1, now());"
+		"INSERT INTO nodedb.runner_terms VALUES ('" SUBSCRIPTION_WORK "' || $3, $4, 1, now(),"
+		" nodedb.show_cluster_id());"
 		"INSERT INTO nodedb.subscription_progress VALUES ($4, $2, 0, '0/0') ON CONFLICT DO NOTHING;"
 		"WITH gone AS (DELETE FROM nodedb.subscription_progress"
 		"  WHERE node = $4 AND subscription = $2 RETURNING *)"

@@ -72,9 +72,10 @@ static void begin_term(const Runner *runner, NdNodeId node)
 {
 	internal_run(
 		runner->term == 0
-			? "INSERT INTO nodedb.runner_terms VALUES ($1, $2, 1, now()) ON CONFLICT DO NOTHING"
+			? "INSERT INTO nodedb.runner_terms VALUES ($1, $2, 1, now(), nodedb.show_cluster_id())"
+			  " ON CONFLICT DO NOTHING"
 			: "UPDATE nodedb.runner_terms SET node = $2, term = term + 1, since = now(),"
-			  " cluster_id = DEFAULT WHERE work = $1 AND term = $3",
+			  " cluster_id = nodedb.show_cluster_id() WHERE work = $1 AND term = $3",
 		ARGUMENTS(ARGUMENT_TEXT(runner->work), ARGUMENT_INT8(node), ARGUMENT_INT8(runner->term)));
 }
 
