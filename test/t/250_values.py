@@ -395,7 +395,7 @@ def a_stored_index_keeps_its_oid(c):
         session.execute("REINDEX TABLE indexed")
         c.execute(1, "UPDATE todo SET done = true")
     insert = "INSERT INTO todo VALUES ('{indexed_code_key}', true)"
-    with c.connect(1) as writer, Session(c, 1, "SET nodedb.maintenance_wait = 100") as rebuild:
+    with c.connect(1) as writer, Session(c, 1, "SET nodedb.maintenance_wait = '1h'") as rebuild:
         writer.execute("BEGIN; INSERT INTO indexed VALUES (1)")
         rebuild.start("REINDEX INDEX CONCURRENTLY indexed_code_key")
         poll("the rebuild", lambda: c.value(1, "SELECT to_regclass('indexed_code_key_ccnew')"))
@@ -408,6 +408,21 @@ def a_stored_index_keeps_its_oid(c):
     everywhere(c, "SELECT string_agg(indexes::text, '' ORDER BY indexes::text) FROM todo"
                   " WHERE done", "{indexed_code_key}{indexed_pkey}")
     c.execute(1, "DROP TABLE todo, indexed")
+
+
+@test
+def an_index_in_a_definition_keeps_its_oid(c):
+    create(c, "named", "id int PRIMARY KEY, parent int REFERENCES named")
+    index = "'named_pkey'::regclass"
+    for kind, definition in (("VIEW", f"AS SELECT pg_relation_size({index})"),
+                             ("TABLE", f"(i regclass DEFAULT {index})"),
+                             ("TABLE", f"(i regclass CHECK (i <> {index}))"),
+                             ("FUNCTION", f"() RETURNS regclass RETURN {index}")):
+        c.execute(1, f"CREATE {kind} holder {definition}")
+        fails("0A000", c.execute, 2, "REINDEX TABLE CONCURRENTLY named")
+        c.execute(1, f"DROP {kind} holder")
+    c.execute(2, "REINDEX TABLE CONCURRENTLY named")
+    c.execute(1, "DROP TABLE named")
 
 
 @test

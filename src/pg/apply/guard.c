@@ -27,6 +27,7 @@
 #include "vacuum_pacer.h"
 #include "walwriter.h"
 
+#include "capture/value_objects.h"
 #include "state/applier/aside_list.h"
 #include "state/applier/give_way.h"
 #include "util/activity.h"
@@ -54,6 +55,7 @@
 
 #define POLL_MS 5
 #define IDLE_MS 100
+#define REBUILD_GRACE_MS 100
 #define ATTENTIVE_POLLS 20		/* after the applier's last work seen: being woken for each entry would cost more than looking */
 #define JUDGE_MS 20
 #define DEMOTE_MS 1000
@@ -199,6 +201,10 @@ kick(int pid, int backend, const LockInstanceData *wanted, bool holds_write_lock
 	maintenance = maintenance_wait_for(proc, backend);
 	if (maintenance == MAINTENANCE_FOR_EVER)
 		return;
+	/* A concurrent rebuild keeps this lock to its end, which may take hours. */
+	if (maintenance >= 0 && wanted->locktag.locktag_type == LOCKTAG_OBJECT &&
+		wanted->locktag.locktag_field2 == value_objects_index_lock().locktag_field2)
+		maintenance = Min(maintenance, REBUILD_GRACE_MS);
 	if (maintenance >= 0)
 		grace = maintenance;
 

@@ -1,5 +1,5 @@
 /*
- * index_references.c: finds the indexes that replicated rows refer to (index_references.h).
+ * index_references.c: finds the indexes that rows and definitions refer to (index_references.h).
  */
 #include "index_references.h"
 
@@ -11,15 +11,20 @@
 #include "hooks.h"
 #include "state/member/databases.h"
 #include "state/replica/held_rows.h"
+#include "util/catalog_scan.h"
 
 #include "access/heapam.h"
 #include "access/relation.h"
 #include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_depend.h"
 #include "miscadmin.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /* A large table is not scanned only because it has, for example, a regconfig. */
 static bool may_name_index(const FormData_pg_attribute *column)
@@ -59,6 +64,17 @@ static List *list_named_indexes(Relation table, const FormData_pg_attribute *col
 	return indexes;
 }
 
+pg_noreturn static void refuse_rebuild(Oid index, const ObjectAddress *holder)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot reindex \"%s\" concurrently while %s refers to it", get_rel_name(index),
+					getObjectDescription(holder, false)),
+			 errdetail("The index would get a new OID, and the stored regclass would then differ "
+					   "between the nodes."),
+			 errhint("Store the index's name as text, or use REINDEX without CONCURRENTLY.")));
+}
+
 static void check_column(const ReindexStmt *stmt, Relation table,
 						 const FormData_pg_attribute *column)
 {
@@ -66,15 +82,41 @@ static void check_column(const ReindexStmt *stmt, Relation table,
 
 	foreach (cell, may_name_index(column) ? list_named_indexes(table, column) : NIL)
 		if (index_maintenance_includes(stmt, lfirst_oid(cell)))
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot reindex \"%s\" concurrently while a replicated row refers to it",
-						get_rel_name(lfirst_oid(cell))),
-				 errdetail("Table \"%s\" stores the index as a regclass. The index would get a new "
-						   "OID, and the value would then differ between the nodes.",
-						   RelationGetRelationName(table)),
-				 errhint("Store the index's name as text, or use REINDEX without CONCURRENTLY.")));
+			refuse_rebuild(
+				lfirst_oid(cell),
+				&(ObjectAddress){RelationRelationId, RelationGetRelid(table), column->attnum});
+}
+
+static bool is_foreign_key(Oid constraint)
+{
+	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
+
+	return row != NULL && ((Form_pg_constraint) GETSTRUCT(row))->contype == CONSTRAINT_FOREIGN;
+}
+
+/* A foreign key depends on an index too, but the command updates it. */
+static bool is_constant(const FormData_pg_depend *dependency)
+{
+	return dependency->deptype == DEPENDENCY_NORMAL &&
+		   dependency->refclassid == RelationRelationId && dependency->refobjsubid == 0 &&
+		   get_rel_relkind(dependency->refobjid) == RELKIND_INDEX &&
+		   (dependency->classid != ConstraintRelationId || !is_foreign_key(dependency->objid));
+}
+
+static void check_definitions(const ReindexStmt *stmt)
+{
+	SysScanDesc scan = catalog_scan_all(DependRelationId);
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_depend *dependency = (Form_pg_depend) GETSTRUCT(row);
+		ObjectAddress object = {dependency->classid, dependency->objid, dependency->objsubid};
+
+		if (is_constant(dependency) && index_maintenance_includes(stmt, dependency->refobjid))
+			refuse_rebuild(dependency->refobjid, &object);
+	}
+	catalog_scan_end(scan);
 }
 
 void index_references_lock(const ReindexStmt *stmt)
@@ -84,6 +126,7 @@ void index_references_lock(const ReindexStmt *stmt)
 
 	(void) LockAcquire(&tag, ShareLock, true, false);
 	AcceptInvalidationMessages();
+	check_definitions(stmt);
 	foreach (cell, named_objects_reference_tables(false))
 	{
 		Relation table = try_relation_open(lfirst_oid(cell), AccessShareLock);

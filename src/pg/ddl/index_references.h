@@ -6,7 +6,7 @@
  * rows.
  *
  * Invariants:
- * 1. The command is refused if a row of this node refers to one of its indexes.
+ * 1. The command is refused if a row or a definition on this node refers to one of its indexes.
  * 2. No such row is added while it runs. It holds value_objects_index_lock(), so a client's write
  *    fails, and an applier has the command canceled.
  */
