@@ -124,15 +124,12 @@ REVOKE ALL ON ctid_marks FROM PUBLIC;
 CREATE TABLE page_marks (node_id int, run bigint, timeline int NOT NULL,
 						 epoch bigint NOT NULL, PRIMARY KEY (node_id, run)) USING nodedb;
 COMMENT ON TABLE page_marks IS 'The nodes on which clients have read page counts (internal).';
-CREATE TABLE page_resets (table_key bigint PRIMARY KEY, epoch bigint NOT NULL,
-						  row_type oid NOT NULL, reset_at timestamptz NOT NULL) USING nodedb;
-COMMENT ON TABLE page_resets IS 'The latest call of reset_ctids() for each table (internal).';
-REVOKE ALL ON page_marks, page_resets FROM PUBLIC;
+REVOKE ALL ON page_marks FROM PUBLIC;
 
 CREATE FUNCTION reset_ctids(table_name regclass) RETURNS void
 	AS 'MODULE_PATHNAME', 'nodedb_reset_ctids' LANGUAGE C VOLATILE STRICT;
 COMMENT ON FUNCTION reset_ctids IS
-	'Declares that no client will use a ctid or a page count that it got from the table before '
+	'Declares that no client will use a ctid that it got from the table before '
 	'now, on any node. The next node on which a client uses the table''s ctids then accepts them '
 	'across transactions. '
 	'You must own the table. A rollback does not undo the call.';

@@ -12,6 +12,7 @@ import re
 import cluster
 import content
 import pq
+import replicas
 
 SECONDS = 60
 LARGE_BYTES = 4 << 20
@@ -22,8 +23,7 @@ _SETTINGS = ("nodedb.read_consistency=local timezone=UTC datestyle=ISO intervals
              " lock_timeout=30s default_transaction_isolation=read\\\\ committed"
              " max_parallel_workers_per_gather=0 jit=off pgaudit.log=none post_auth_delay=0"
              " role=none")
-# pg_table_size() would count as a client's page count, which nodedb records in the cluster.
-_TABLES = """SELECT c.oid::regclass,
+_TABLES = "SELECT " + replicas.UNTRACKED + """; SELECT c.oid::regclass,
     (SELECT sum((pg_stat_file(pg_relation_filepath(part), true)).size)
         FROM unnest(ARRAY[c.oid, reltoastrelid]) part)
     FROM pg_class c JOIN pg_am a ON a.oid = relam

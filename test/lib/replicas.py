@@ -5,11 +5,15 @@ Each function takes a cluster.Cluster. Nodes are the cluster's numbers, not node
 import time
 
 SETTLE_SECONDS = 120
+# True. The transaction's later reads of sizes and files do not affect loops over pages.
+UNTRACKED = ("(SELECT count(set_config(name, 'off', true)) FROM pg_settings"
+             " WHERE name = 'nodedb.check_page_ranges') >= 0")
 # The bytes of a table's heap on the session's node, where pg_relation_size() would ask a replica.
 # The first call takes a lock, and so waits for a transaction that is dropping the rows.
 STORED_BYTES = """(SELECT coalesce(sum(size), 0) FROM generate_series(0, 99) segment,
-    pg_stat_file(CASE WHEN pg_relation_is_updatable({0}, false) >= 0 THEN pg_relation_filepath({0})
-        END || coalesce('.' || nullif(segment, 0), ''), true))"""
+    pg_stat_file(CASE WHEN pg_relation_is_updatable({0}, false) >= 0 AND %s
+        THEN pg_relation_filepath({0})
+        END || coalesce('.' || nullif(segment, 0), ''), true))""" % UNTRACKED
 
 
 def _call(c, sql, *params):

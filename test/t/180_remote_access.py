@@ -471,13 +471,13 @@ def create_measured_tables(c, placed, sharded):
 
 @test
 def a_backfill_by_page_updates_every_row_or_fails(c):
-    create_measured_tables(c, "filled", "refilled")
     pairs = "(tableoid, ctid) IN (SELECT tableoid, ctid FROM {0} WHERE %s)" % PAGE
     for node, table, batch, sqlstate in (
             (coordinator(c), "filled", PAGE, "55000"), (coordinator(c), "refilled", PAGE, "0A000"),
             (coordinator(c), "refilled", pairs, "55000"), (replica(c), "refilled", PAGE, "0A000"),
             (replica(c), "refilled", pairs, None), (replica(c), "filled", PAGE, None)):
-        c.execute(node, "SELECT nodedb.reset_ctids($1)", table)
+        c.execute(node, "DROP TABLE IF EXISTS filled, refilled")
+        create_measured_tables(c, "filled", "refilled")
         for bound in BOUNDS:
             if "relpages" in bound:
                 c.execute(node, "ANALYZE " + table)
@@ -487,6 +487,7 @@ def a_backfill_by_page_updates_every_row_or_fails(c):
                 continue
             c.execute(node, backfill)
             equal(len(c.execute(node, "UPDATE %s SET n = 0 WHERE n = 1 RETURNING 1" % table)), 60)
+    c.execute(replica(c), "ANALYZE refilled")
     for node in c:
         poll("relpages", lambda: int(c.value(node, BOUNDS[2].format("refilled"))) >= 8)
 

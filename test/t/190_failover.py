@@ -12,7 +12,6 @@ from lock_sessions import Sessions
 import replicas
 from scenario import make
 from session_order import check_no_gaps
-from workers import stop_when_idle
 
 setup(nodes=4, factor=3, init_options="data_groups => 3", conf=["nodedb.commit_timeout = 60000"])
 
@@ -362,7 +361,7 @@ def batches_of_pages_stay_on_one_node(c):
     for node, other in REPLICAS[:2], REPLICAS[1:]:
         c.execute(other, "SELECT nodedb.reset_ctids('item')")
         with c.connect(node) as session:
-            session.execute("SELECT pg_relation_size('item')")
+            session.execute("SET nodedb.check_page_ranges = off")
             equal(len(session.execute(batch % (0, 1)) + session.execute(batch % (1, 999))), ROWS)
             for statement in batch % (0, 1), batch % (1, 999), listed:
                 fails("55000", c.execute, other, statement)
@@ -374,6 +373,7 @@ SIZE = "SELECT pg_relation_size('paged') / 8192"
 RELPAGES = "SELECT relpages FROM pg_class WHERE relname = 'paged'"
 UNTRACKED = "SET LOCAL nodedb.check_page_ranges = off;"
 RESET = "SELECT nodedb.reset_ctids('paged')"
+FORGET = "DELETE FROM nodedb.page_marks"
 BATCH = "SELECT id FROM paged WHERE ctid >= '(%d,0)' AND ctid < '(%d,0)'"
 
 
@@ -407,7 +407,7 @@ def a_loop_over_pages_finds_every_row_or_fails(c):
             fails("55000", session.execute, "SELECT FROM paged WHERE " + batch)
         tid = session.value("SELECT ctid FROM paged WHERE id = 1")
         equal(session.value(f"SELECT id FROM paged WHERE ctid = '{tid}'"), "1")
-        c.execute(3, RESET)
+        create_uneven_table(c)
         c.execute(1, UNTRACKED + SIZE)
         for own in SIZE, "SELECT (max(ctid)::text::point)[0] + 1 FROM paged":
             pages = session.value(own)
@@ -486,7 +486,7 @@ def a_size_of_a_remote_table_does_not_cover_a_replica_that_arrives(c):
         c.execute(HERE, SIZE)
         error = fails("55000", c.execute, HERE, BATCH % (0, 1))
         equal(f"on node {HERE}, which gave" in error.detail, True, error.detail)
-        c.execute(HERE, RESET)
+        create_uneven_table(c)
         with c.connect(HERE) as session:
             pages = session.value(SIZE)
             session.execute("INSERT INTO paged SELECT -id, pad FROM paged")
@@ -573,7 +573,8 @@ def relpages_from_another_node_is_refused(c):
                  "COPY pg_class TO '/dev/null'"):
         c.execute(1, read)
         check_refused(c, "relpages on node 1")
-        c.execute(2, RESET)
+        create_uneven_table(c)
+    c.execute(1, "ANALYZE paged")
     with c.connect(2) as session:
         poll("the repeated ANALYZE", lambda: c.value(
             2, "SELECT reltuples FROM pg_class WHERE relname = 'paged'") == "40")
@@ -637,43 +638,18 @@ def a_size_from_a_failed_node_is_refused(c):
             c.start(1)
     c.wait_caught_up()
     check_refused(c, "Node 1 no longer knows")
-    c.execute(2, RESET)
-    check_accepted(c)
-    # A count after the reset is not void.
-    c.execute(1, SIZE)
-    check_refused(c, "on node 1, which gave")
     create_uneven_table(c)
     check_accepted(c)
 
 
 @long_test
-def only_a_reset_voids_the_sizes_of_a_failed_node(c):
+def a_restarted_node_may_have_measured_another_replica(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(1, SIZE)
-    c.kill(1)
-    try:
-        poll("the failure", lambda: c.value(
-            2, "SELECT connected FROM nodedb.nodes WHERE node_id = 1") == "f")
-        c.execute(2, SIZE)
-        check_refused(c, "Node 1 does not answer")
-        c.execute(3, RESET)
-        check_accepted(c)
-    finally:
-        c.start(1)
-    c.wait_caught_up()
     equal(count_as_pinned_tool(c), 40)
     c.restart(2)
     c.wait_caught_up()
-    check_refused(c, "Node 2 no longer knows")  # it may have measured another replica
-    c.execute(2, RESET)
-    equal(count_as_pinned_tool(c), 40)
-    # The mark from before the reset does not cover this count.
-    c.execute(1, SIZE)
-    c.restart(1)
-    c.wait_caught_up()
-    c.execute(1, SIZE)
-    check_refused(c, "Node 1 no longer knows")
+    check_refused(c, "Node 2 no longer knows")
 
 
 @test
@@ -707,37 +683,41 @@ def a_schema_change_does_not_block_its_own_mark(c):
 
 
 @test
-def a_lagging_node_applies_a_reset_before_it_gives_a_count(c):
+def a_reset_does_not_release_the_loop_of_another_job(c):
     prepare(c)
-    create_uneven_table(c)
-    c.execute(1, RELPAGES)
-    applier = int(c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type ="
-                          " 'nodedb applier' AND datname = current_database()"))
-    with c.connect(1) as session:
-        stop_when_idle(applier)
-        try:
-            c.execute(2, RESET)
-            fails("57P03", session.execute, "SET LOCAL nodedb.commit_timeout = 500;" + RELPAGES)
-        finally:
-            os.kill(applier, signal.SIGCONT)
-        session.execute(RELPAGES)
-    check_refused(c, "on node 1, which gave")
+    for start in SIZE, BATCH % (0, 1):
+        create_uneven_table(c)
+        c.execute(1, start)
+        c.execute(2, RESET)
+        check_refused(c, "on node 1")
 
 
 @test
-def a_renamed_table_without_a_shared_type_needs_a_reset(c):
+def the_files_and_views_of_a_node_give_sizes(c):
+    prepare(c)
+    for size in ("SELECT size FROM pg_stat_file(pg_relation_filepath('paged'))",
+                 "SELECT bytes FROM nodedb.shards WHERE shard_name = 'paged'::regclass"):
+        create_uneven_table(c)
+        equal(c.value(HERE, size), None)
+        c.execute(2, size)
+        check_accepted(c)
+        c.execute(1, size)
+        fails("55000", c.execute, 2, "UPDATE paged SET id = 0 WHERE ctid < '(1,0)'")
+
+
+@test
+def a_renamed_table_without_a_shared_type_is_refused(c):
     def run_locally(command):
         for node in 1, 2:
             c.execute(node, "SET LOCAL nodedb.replicate_ddl = off;" + command)
 
     batch = "SELECT FROM second_name WHERE ctid < '(1,0)'"
     run_locally("CREATE MATERIALIZED VIEW first_name AS SELECT 1")
-    c.execute(1, "SELECT nodedb.reset_ctids('first_name'), pg_relation_size('first_name')")
+    c.execute(1, "SELECT pg_relation_size('first_name')")
     run_locally("ALTER MATERIALIZED VIEW first_name RENAME TO second_name")
     error = fails("55000", c.execute, 2, batch)
     equal("another name" in error.detail, True, error.detail)
-    c.execute(2, "SELECT nodedb.reset_ctids('second_name')")
-    c.execute(2, batch)
+    c.execute(2, UNTRACKED + batch)
     run_locally("DROP MATERIALIZED VIEW second_name")
 
 
@@ -759,7 +739,7 @@ def a_pinned_reader_of_relpages_survives_restarts(c):
     create_uneven_table(c)
     c.execute(1, "SELECT nodedb.place_table('paged', 1)")
     c.execute(1, "VACUUM paged")
-    c.execute(2, RESET)  # a restarted node 2 no longer knows that the table is new
+    c.execute(2, FORGET)  # a restarted node 2 no longer knows that the table is new
     c.execute(2, RELPAGES)
     for node in 1, 2:
         c.restart(node)
@@ -772,7 +752,7 @@ def a_pinned_reader_of_relpages_survives_restarts(c):
 def sizes_are_readable_without_a_majority(c):
     prepare(c)
     create_uneven_table(c)
-    c.execute(2, RESET)  # a restarted node 2 no longer knows that the table is new
+    c.execute(2, FORGET)  # a restarted node 2 no longer knows that the table is new
     marks = "SELECT max(epoch) FROM nodedb.page_marks WHERE node_id = 1"
     before = c.value(1, marks)
     with c.connect(1, consistency="local") as session:
@@ -794,19 +774,11 @@ def a_displaced_size_is_refused(c):
     prepare(c)
     create_uneven_table(c)
     c.execute(1, SIZE)
-    # Each table takes new notes after each reset.
-    c.execute(1, "CREATE SCHEMA flood")
-    c.execute(1, "".join(f"CREATE TABLE flood.t{i} ();" for i in range(150)))
-    with c.connect(1) as session:
-        flood = "FROM pg_class WHERE relnamespace = 'flood'::regnamespace"
-        session.execute("SELECT nodedb.reset_ctids(oid) " + flood)
-        for _ in range(75):
-            session.execute("UPDATE nodedb.page_resets SET epoch = epoch + 1"
-                            f" WHERE row_type IN (SELECT reltype {flood})")
-            session.execute("SELECT pg_relation_size(oid) " + flood)
+    tables = "".join(f"CREATE TABLE flood{i} ();" for i in range(150))
+    for _ in range(50):
+        c.execute(1, f"BEGIN; {tables} SELECT pg_relation_size(oid) FROM pg_class"
+                  " WHERE relname LIKE 'flood%'; ROLLBACK")
     check_refused(c, "Node 1 no longer knows")
-    c.execute(2, RESET)
-    check_accepted(c)
 
 
 @test

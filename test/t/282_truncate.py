@@ -524,7 +524,7 @@ def a_replication_factor(_):
         load_four_tables(c, (1, 2, 2, 3))
         subscribe_to_truncations(c, 2)
         for table in "a", "p1", "top", "load1", "fed":
-            equal(local(c, 1, "SELECT (pg_stat_file(pg_relation_filepath($1))).size", table), "0")
+            equal(local(c, 1, "SELECT " + replicas.STORED_BYTES.format("$1"), table), "0")
 
 
 if __name__ == "__main__":

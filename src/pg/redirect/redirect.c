@@ -51,7 +51,7 @@ extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel
 extern Replacement settings_reload_conf;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
-	sizes_total_relation_size;
+	sizes_total_relation_size, sizes_relation_filepath;
 /* state/member/snapshot_names.c */
 extern Replacement nodedb_export_snapshot;
 
@@ -118,6 +118,7 @@ static const Redirection redirections[] = {
 	{F_PG_TABLE_SIZE, sizes_table_size, SINCE_0_6},
 	{F_PG_INDEXES_SIZE, sizes_indexes_size, SINCE_0_6},
 	{F_PG_TOTAL_RELATION_SIZE, sizes_total_relation_size, SINCE_0_6},
+	{F_PG_RELATION_FILEPATH, sizes_relation_filepath, SINCE_0_6},
 };
 
 static PGFunction originals[lengthof(redirections)];

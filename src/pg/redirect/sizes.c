@@ -23,6 +23,7 @@
 #include "session/read_partial.h"
 #include "session/tid_pages.h"
 #include "state/replica/replicas.h"
+#include "state/replica/size_notes.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
 
@@ -40,6 +41,7 @@
 #include "utils/syscache.h"
 
 extern Datum sizes_relation_size(PG_FUNCTION_ARGS);
+extern Datum sizes_relation_filepath(PG_FUNCTION_ARGS);
 extern Datum sizes_table_size(PG_FUNCTION_ARGS);
 extern Datum sizes_indexes_size(PG_FUNCTION_ARGS);
 extern Datum sizes_total_relation_size(PG_FUNCTION_ARGS);
@@ -218,6 +220,11 @@ static int64 measure_relation(Oid relid, SizeQuestion question)
 	return bytes;
 }
 
+static bool is_remote_table(Oid relid)
+{
+	return nodedb_relid_is_distributed(relid) && replicas_group_is_remote(placement_group(relid));
+}
+
 static Datum answer_call(FunctionCallInfo fcinfo, SizeFunction function, ForkNumber fork)
 {
 	SizeQuestion question = {function, fork};
@@ -228,7 +235,21 @@ static Datum answer_call(FunctionCallInfo fcinfo, SizeFunction function, ForkNum
 
 	if (bytes == SIZE_MISSING)
 		PG_RETURN_NULL();
+	if (is_local && !rights_are_nodedbs() && sizes_call_is_shown(fcinfo))
+		tid_pages_reported(PG_GETARG_OID(0), bytes / BLCKSZ);
 	PG_RETURN_INT64(bytes);
+}
+
+/* The client can measure the file at any time. A remote table's file is empty, so it has no path. */
+Datum sizes_relation_filepath(PG_FUNCTION_ARGS)
+{
+	if (nodedb_check_page_ranges && !rights_are_nodedbs())
+	{
+		if (is_remote_table(PG_GETARG_OID(0)))
+			PG_RETURN_NULL();
+		tid_pages_reported(PG_GETARG_OID(0), 0);
+	}
+	return pg_relation_filepath(fcinfo);
 }
 
 Datum sizes_relation_size(PG_FUNCTION_ARGS)

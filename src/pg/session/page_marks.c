@@ -1,5 +1,5 @@
 /*
- * page_marks.c: reads and writes nodedb.page_marks and nodedb.page_resets (page_marks.h).
+ * page_marks.c: reads and writes nodedb.page_marks (page_marks.h).
  */
 #include "page_marks.h"
 
@@ -12,7 +12,6 @@
 #include "state/member/serving.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/database_workers.h"
-#include "util/commit_action.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
@@ -21,7 +20,6 @@
 #include "access/xlog.h"
 #include "executor/tuptable.h"
 #include "storage/proc.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -30,49 +28,20 @@
 #define WAIT_US 2000000
 #define POLL_MS 2
 
-/* The first column of each table is the key that it is searched by. */
+/* The columns of nodedb.page_marks. */
 enum
 {
 	MARK_NODE_ID = 1,
 	MARK_RUN,
 	MARK_TIMELINE,
-	MARK_EPOCH,
-	RESET_EPOCH = 2
+	MARK_EPOCH
 };
-
-typedef void (*RowVisitor)(TupleTableSlot *row, void *result);
 
 /* ---- reading ---- */
 
-static Oid find_table(const char *name)
+static Oid marks_table(void)
 {
-	return get_relname_relid(name, nodedb_schema_oid());
-}
-
-/*
- * This bypasses the transaction's snapshot and waits for no other node. An old extension has no rows.
- * If `equality` is InvalidOid, it visits all rows.
- */
-static void visit_rows(const char *name, Oid equality, Datum value, RowVisitor visit, void *result)
-{
-	Oid relid = find_table(name);
-	Relation table;
-	ScanKeyData key;
-	TableScanDesc scan;
-	TupleTableSlot *row;
-
-	if (!OidIsValid(relid) || (table = try_table_open(relid, AccessShareLock)) == NULL)
-		return;
-	if (OidIsValid(equality))
-		ScanKeyInit(&key, 1, BTEqualStrategyNumber, equality, value);
-	scan = heap_beginscan(table, SnapshotSelf, OidIsValid(equality) ? 1 : 0, &key, NULL,
-						  SO_TYPE_SEQSCAN);
-	row = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsBufferHeapTuple);
-	while (heap_getnextslot(scan, ForwardScanDirection, row))
-		visit(row, result);
-	ExecDropSingleTupleTableSlot(row);
-	heap_endscan(scan);
-	table_close(table, AccessShareLock);
+	return get_relname_relid("page_marks", nodedb_schema_oid());
 }
 
 static Datum read_column(TupleTableSlot *row, int column)
@@ -87,24 +56,7 @@ static TransactionId read_xmin(TupleTableSlot *row)
 	return HeapTupleHeaderGetRawXmin(ExecFetchSlotHeapTuple(row, false, NULL)->t_data);
 }
 
-static void read_reset(TupleTableSlot *row, void *result)
-{
-	PageReset *reset = result;
-	int64 epoch = DatumGetInt64(read_column(row, RESET_EPOCH));
-
-	if (epoch > reset->epoch)
-		*reset = (PageReset){epoch, read_xmin(row)};
-}
-
-PageReset page_marks_last_reset(uint64 table)
-{
-	PageReset reset = {0};
-
-	visit_rows("page_resets", F_INT8EQ, UInt64GetDatum(table), read_reset, &reset);
-	return reset;
-}
-
-static void read_mark(TupleTableSlot *row, void *marks)
+static PageMark *read_mark(TupleTableSlot *row)
 {
 	PageMark *mark = palloc(sizeof(PageMark));
 
@@ -113,30 +65,42 @@ static void read_mark(TupleTableSlot *row, void *marks)
 					   .timeline = DatumGetUInt32(read_column(row, MARK_TIMELINE)),
 					   .epoch = DatumGetInt64(read_column(row, MARK_EPOCH)),
 					   .xmin = read_xmin(row)};
-	*(List **) marks = lappend(*(List **) marks, mark);
+	return mark;
 }
 
+/* This bypasses the transaction's snapshot and waits for no other node. */
 List *page_marks_list(void)
 {
+	Oid relid = marks_table();
 	List *marks = NIL;
+	Relation table;
+	TableScanDesc scan;
+	TupleTableSlot *row;
 
-	visit_rows("page_marks", InvalidOid, 0, read_mark, &marks);
+	if (!OidIsValid(relid) || (table = try_table_open(relid, AccessShareLock)) == NULL)
+		return NIL;
+	scan = heap_beginscan(table, SnapshotSelf, 0, NULL, NULL, SO_TYPE_SEQSCAN);
+	row = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsBufferHeapTuple);
+	while (heap_getnextslot(scan, ForwardScanDirection, row))
+		marks = lappend(marks, read_mark(row));
+	ExecDropSingleTupleTableSlot(row);
+	heap_endscan(scan);
+	table_close(table, AccessShareLock);
 	return marks;
 }
 
 static bool has_own_mark(int64 epoch)
 {
-	List *marks = NIL;
+	List *marks = page_marks_list();
 	const ListCell *cell;
 	bool is_found = false;
 
-	visit_rows("page_marks", F_INT4EQ, Int32GetDatum((int32) nodedb_shared->self), read_mark,
-			   &marks);
 	foreach (cell, marks)
 	{
 		const PageMark *mark = lfirst(cell);
 
-		is_found |= mark->run == size_notes_run() && mark->epoch >= epoch;
+		is_found |= mark->node == nodedb_shared->self && mark->run == size_notes_run() &&
+					mark->epoch >= epoch;
 	}
 	list_free_deep(marks);
 	return is_found;
@@ -181,8 +145,7 @@ void page_marks_await_group(uint32 group)
 
 	if (transaction != pg_lxid(MyProc) || statement != GetCurrentStatementStartTimestamp())
 		awaited = NULL;
-	if (bms_is_member((int) group, awaited) || !OidIsValid(find_table("page_marks")) ||
-		!is_strong_read())
+	if (bms_is_member((int) group, awaited) || !OidIsValid(marks_table()) || !is_strong_read())
 		return;
 	read_know(group);
 	caller = MemoryContextSwitchTo(TopTransactionContext);
@@ -211,16 +174,16 @@ static void await_mark(int64 epoch)
 	}
 }
 
-void page_marks_require(int64 epoch)
+void page_marks_require(int64 epoch, bool may_fail)
 {
 	SizeNote request;
 
 	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING || has_own_mark(epoch) ||
-		!OidIsValid(find_table("page_marks")))
+		!OidIsValid(marks_table()))
 		return;
 	size_notes_merge(request_key(), monotonic_us(), epoch);
 	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
-	if (is_strong_read())
+	if (may_fail && is_strong_read())
 		await_mark(epoch);
 	/* The time runs from the first request, so a node that cannot write delays reads only once. */
 	while ((request = review_request()).time_us != 0 && can_commit() &&
@@ -252,32 +215,9 @@ static void write_mark(void *unused)
 /* A request ends only when its mark is visible, because this transaction may still fail. */
 bool page_marks_write(void)
 {
-	if (review_request().time_us == 0 || !OidIsValid(find_table("page_marks")))
+	if (review_request().time_us == 0 || !OidIsValid(marks_table()))
 		return true;
 	if (can_commit())
 		session_internal(write_mark, NULL);
 	return false;
-}
-
-/* ---- resets (invariant 3) ---- */
-
-static void do_nothing(void *arg)
-{
-}
-
-void page_marks_reset(uint64 table, Oid row_type)
-{
-	internal_run("INSERT INTO nodedb.page_resets AS r SELECT $1, greatest($2, max(epoch) + 1), $3,"
-				 " now() FROM nodedb.page_marks ON CONFLICT (table_key) DO UPDATE"
-				 " SET epoch = greatest(excluded.epoch, r.epoch + 1), reset_at = now()",
-				 ARGUMENTS(ARGUMENT_INT8((int64) table), ARGUMENT_INT8(GetCurrentTimestamp()),
-						   ARGUMENT_OID(row_type)));
-	if (commit_action_is_set())
-		return;
-	commit_action_set(do_nothing, NULL, true);
-	/* The table of a newer reset may belong to a transaction that is still open. */
-	internal_run("DELETE FROM nodedb.page_resets WHERE row_type <> 0 AND reset_at < now() -"
-				 " interval '1 day' AND NOT EXISTS"
-				 " (SELECT FROM pg_catalog.pg_type WHERE oid = row_type)",
-				 NULL);
 }

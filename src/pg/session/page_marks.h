@@ -4,18 +4,16 @@
  * The counts themselves are only in their node's memory (state/replica/size_notes.h). A *mark*, which
  * is a row of nodedb.page_marks, tells the other nodes that it matters if that memory is lost.
  *
- * A table's *epoch* is the time of its creation or of its last nodedb.reset_ctids(). A mark has an
- * epoch too, and *covers* the tables whose epoch is not later.
+ * A table's *epoch* is the time of its creation. A mark has an epoch too, and *covers* the tables
+ * whose epoch is not later.
  *
  * Invariants:
  * 1. A node that gives a count has a mark for its own run that covers the table. It writes one mark
- *    per run, and renews it only for a newer table or a newer reset.
+ *    per run, and renews it only for a newer table.
  * 2. The lease worker writes the mark, also if the disks are full, and retries until the run ends.
  *    A strong read fails unless the mark is committed. A weaker one waits only for a moment, and so
  *    does any read on a node that has stopped applying the log, because its repair may need sizes.
- * 3. A reset's epoch is later than that of every mark. A strong read waits for earlier resets, so
- *    that its count is noted under the new epoch.
- * 4. Creation times are only in memory. A node that lacks one takes the table for an old one when it
+ * 3. Creation times are only in memory. A node that lacks one takes the table for an old one when it
  *    checks a batch, and cannot give its mark the right epoch. So a mark also covers the tables that
  *    were created before it was written, whatever the clocks say.
  */
@@ -35,24 +33,13 @@ typedef struct PageMark
 	TransactionId xmin; /* of its row on this node */
 } PageMark;
 
-typedef struct PageReset
-{
-	int64 epoch;		/* or 0 if there was no reset */
-	TransactionId xmin; /* of its row on this node */
-} PageReset;
-
-/* Tables are given by their keys (size_notes.h). */
-
-extern PageReset page_marks_last_reset(uint64 table);
 /* All PageMarks, as far as this node has applied them. */
 extern List *page_marks_list(void);
-/* If the read is strong, wait for a local group. Resets are in the default one (invariant 3). */
+/* If the read is strong, wait for a local group. */
 extern void page_marks_await_group(uint32 group);
-/* Invariants 1 and 2. */
-extern void page_marks_require(int64 epoch);
+/* Invariants 1 and 2. Without `may_fail`, the read counts as a weak one. */
+extern void page_marks_require(int64 epoch, bool may_fail);
 /* A task of the lease worker. Returns false if work remains. */
 extern bool page_marks_write(void);
-/* Invariant 3, inside session_internal(). `row_type` is InvalidOid unless all nodes share it. */
-extern void page_marks_reset(uint64 table, Oid row_type);
 
 #endif

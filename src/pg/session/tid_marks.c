@@ -3,7 +3,6 @@
  */
 #include "tid_marks.h"
 
-#include "page_marks.h"
 #include "read.h"
 
 #include "internal.h"
@@ -12,7 +11,6 @@
 #include "state/applier/stuck.h"
 #include "state/member/databases.h"
 #include "state/replica/replicas.h"
-#include "state/replica/size_notes.h"
 #include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
@@ -45,8 +43,7 @@ typedef struct Mark
 	Oid row_type;
 	char table_name[QUALIFIED_NAME_BYTES]; /* or empty */
 	int32 node;
-	int64 version;	  /* changes when nodedb replaces the node's copy */
-	uint64 table_key; /* for a reset of the page counts; no column */
+	int64 version; /* changes when nodedb replaces the node's copy */
 } Mark;
 
 /* The argument of a worker. */
@@ -92,7 +89,6 @@ static Mark describe_copy(Oid relid)
 {
 	Mark mark = {.row_type = get_rel_type_id(relid), .node = REMOTE_NODE};
 
-	mark.table_key = size_notes_table_key(relid);
 	if (mark.row_type < TYPE_OIDS_FIRST || mark.row_type > TYPE_OIDS_LAST)
 		strlcpy(mark.table_name, relation_qualified_name(relid), sizeof(mark.table_name));
 	if (!replicas_group_is_remote(placement_group(relid)))
@@ -179,13 +175,9 @@ static void delete_marks(void *arg)
 	const Marks *marks = arg;
 
 	for (const Mark *mark = marks->items; mark < marks->items + marks->count; mark++)
-	{
 		internal_run("DELETE FROM nodedb.ctid_marks"
 					 " WHERE row_type = $1 OR table_name = nullif($2, '')",
 					 ARGUMENTS(ARGUMENT_OID(mark->row_type), ARGUMENT_TEXT(mark->table_name)));
-		page_marks_reset(mark->table_key,
-						 mark->table_name[0] == '\0' ? mark->row_type : InvalidOid);
-	}
 }
 
 static void run_insertion(void *marks)

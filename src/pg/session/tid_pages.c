@@ -12,7 +12,6 @@
 #include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/workers.h"
-#include "util/relation_name.h"
 #include "util/type_oid_range.h"
 
 #include "access/htup_details.h"
@@ -21,7 +20,6 @@
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
-#include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -39,9 +37,8 @@ typedef struct Batch
 {
 	Oid relid;
 	BlockNumber pages;
-	SizeNoteKey key;   /* of its counts */
-	SizeNote creation; /* the table's SIZE_NOTE_CREATED */
-	int64 epoch;
+	SizeNoteKey key;	 /* of its counts */
+	SizeNote creation;	 /* the table's SIZE_NOTE_CREATED */
 	bool may_be_renamed; /* invariant 5 */
 	bool updates;		 /* invariant 6 */
 	List *marks;		 /* the PageMarks that cover the table */
@@ -67,7 +64,7 @@ static bool is_watched(Oid relid)
 		   tid_marks_apply_to(relid) && get_rel_namespace(relid) != nodedb_schema_oid();
 }
 
-void tid_pages_measured(Oid relid, uint64 pages)
+static void note_count(Oid relid, uint64 pages, bool may_fail)
 {
 	SizeNoteKey key = {.kind = SIZE_NOTE_COUNT};
 	int64 epoch;
@@ -75,21 +72,29 @@ void tid_pages_measured(Oid relid, uint64 pages)
 	if (!nodedb_check_page_ranges || !is_watched(relid) ||
 		(key.table = size_notes_table_key(relid)) == 0)
 		return;
-	page_marks_await_group(PLACEMENT_DEFAULT);
-	key.source = (uint64) page_marks_last_reset(key.table).epoch;
-	epoch = Max((int64) key.source, size_notes_latest_creation(key.table));
+	epoch = size_notes_latest_creation(key.table);
 	if (replicas_are_partial())
 	{
 		uint32 copy = identify_copy(relid);
 		bool has_count = size_notes_get(key).time_us != 0;
-		SizeNoteKey copies = {key.table, SIZE_NOTE_COPIES, key.source};
+		SizeNoteKey copies = {key.table, SIZE_NOTE_COPIES};
 
 		/* Without a note, the earlier counts are of an unknown copy. */
 		if (!has_count || size_notes_get(copies).time_us != 0)
 			size_notes_merge(copies, copy, copy);
 	}
 	size_notes_merge(key, pages, Max(epoch, size_notes_run()));
-	page_marks_require(epoch);
+	page_marks_require(epoch, may_fail);
+}
+
+void tid_pages_measured(Oid relid, uint64 pages)
+{
+	note_count(relid, pages, true);
+}
+
+void tid_pages_reported(Oid relid, uint64 pages)
+{
+	note_count(relid, pages, false);
 }
 
 static List *list_shards(Oid relid)
@@ -181,16 +186,15 @@ static TransactionId find_xmin(int cache, Oid object)
 }
 
 /* A table's row type is renamed and moved with it, and changes less often than its pg_class row. */
-static bool may_be_renamed(Relation table, PageReset reset)
+static bool may_be_renamed(Relation table)
 {
 	Oid type = table->rd_rel->reltype;
-	TransactionId since = reset.xmin;
+	TransactionId since;
 
 	if (type >= TYPE_OIDS_FIRST && type <= TYPE_OIDS_LAST)
 		return false;
-	if (reset.epoch == 0)
-		since = find_xmin(TYPEOID,
-						  get_rel_type_id(get_relname_relid("page_marks", nodedb_schema_oid())));
+	since =
+		find_xmin(TYPEOID, get_rel_type_id(get_relname_relid("page_marks", nodedb_schema_oid())));
 	return is_older(since, find_xmin(TYPEOID, type)) ||
 		   is_older(since, find_xmin(NAMESPACEOID, RelationGetNamespace(table)));
 }
@@ -207,10 +211,8 @@ pg_noreturn static void refuse_batch(const Batch *batch, const char *cause)
 		 errdetail("%s The table has %u pages on this node, and a loop with another bound could "
 				   "skip rows or change them twice.",
 				   cause, batch->pages),
-		 errhint("If the loop's bound is from this node, turn nodedb.check_page_ranges off and "
-				 "continue. Otherwise stop all loops over the table, call "
-				 "nodedb.reset_ctids(%s), and read their bounds again on this node.",
-				 quote_literal_cstr(relation_qualified_name(batch->relid)))));
+		 errhint("Loop over a key instead. If the loop reads its bound and runs all its batches "
+				 "on this node, turn nodedb.check_page_ranges off for its session or role.")));
 }
 
 static bool is_marked(const Batch *batch, NdNodeId node)
@@ -233,7 +235,7 @@ static bool has_lost_counts(const Batch *batch, NdNodeId node, const SizeReport 
 		const PageMark *mark = lfirst(cell);
 
 		if (mark->node == node &&
-			(mark->run != report->run || report->displaced_epoch >= Max(batch->epoch, 1)))
+			(mark->run != report->run || report->displaced_epoch >= Max(batch->creation.stamp, 1)))
 			return true;
 	}
 	return false;
@@ -265,11 +267,15 @@ static void check_none_is_lost(const Batch *batch, NdNodeId node, const SizeRepo
 
 static void check_counts(const Batch *batch, NdNodeId node, const SizeReport *report)
 {
-	if (!covers_copy(batch, report))
-		refuse_batch(batch,
-					 psprintf("Earlier, a client read the table's size or pg_class.relpages "
-							  "on node %u, which gave " UINT64_FORMAT " pages for another copy.",
-							  node, report->pages));
+	if (covers_copy(batch, report))
+		return;
+	if (report->pages == 0)
+		refuse_batch(batch, psprintf("Earlier, a client used page ranges, the file or a size of 0 "
+									 "of another copy on node %u.",
+									 node));
+	refuse_batch(batch, psprintf("Earlier, a client read the table's size or pg_class.relpages "
+								 "on node %u, which gave " UINT64_FORMAT " pages for another copy.",
+								 node, report->pages));
 }
 
 static void check_own_node(const Batch *batch)
@@ -277,8 +283,7 @@ static void check_own_node(const Batch *batch)
 	NdNodeId self = nodedb_shared->self;
 	uint32 copy = identify_copy(batch->relid);
 	SizeReport report = size_notes_report(batch->key);
-	SizeNote copies =
-		size_notes_get((SizeNoteKey){batch->key.table, SIZE_NOTE_COPIES, batch->key.source});
+	SizeNote copies = size_notes_get((SizeNoteKey){batch->key.table, SIZE_NOTE_COPIES});
 	const ListCell *cell;
 
 	foreach (cell, batch->marks)
@@ -333,19 +338,15 @@ static List *list_responding_members(void)
 static Batch describe_batch(Oid relid)
 {
 	Batch batch = {relid, .key = {size_notes_table_key(relid), .kind = SIZE_NOTE_COUNT}};
-	PageReset reset = page_marks_last_reset(batch.key.table);
 	Relation table = relation_open(relid, NoLock);
 
 	batch.pages = RelationGetNumberOfBlocks(table);
-	batch.may_be_renamed = may_be_renamed(table, reset);
+	batch.may_be_renamed = may_be_renamed(table);
 	relation_close(table, NoLock);
-	batch.key.source = (uint64) reset.epoch;
 	batch.creation = size_notes_get((SizeNoteKey){batch.key.table, SIZE_NOTE_CREATED});
-	batch.epoch = reset.epoch != 0 ? reset.epoch : batch.creation.stamp;
 	return batch;
 }
 
-/* After a rename, the last reset under this name may be that of another table. */
 static List *list_covering_marks(const Batch *batch)
 {
 	List *marks = page_marks_list();
@@ -355,9 +356,8 @@ static List *list_covering_marks(const Batch *batch)
 	{
 		const PageMark *mark = lfirst(cell);
 
-		if (mark->epoch < batch->epoch &&
-			!(batch->may_be_renamed && mark->node != nodedb_shared->self) &&
-			(batch->key.source != 0 || is_older(mark->xmin, (TransactionId) batch->creation.value)))
+		if (mark->epoch < batch->creation.stamp &&
+			is_older(mark->xmin, (TransactionId) batch->creation.value))
 			marks = foreach_delete_current(marks, cell);
 	}
 	return marks;
@@ -387,6 +387,8 @@ void tid_pages_check(const List *relids, bool updates)
 		return;
 	foreach (cell, relids)
 		check_table(lfirst_oid(cell), updates);
+	foreach (cell, relids)
+		tid_pages_measured(lfirst_oid(cell), 0); /* invariant 8 */
 }
 
 /* ---- single tuple IDs ---- */

@@ -3,8 +3,8 @@
  *
  * A client can read a table's page count on one node and run all batches on another, whose copy has
  * more pages. A batch does not say where its bound is from, and clients can pass numbers to each
- * other. So every count that any client has got since the table's creation or last
- * nodedb.reset_ctids() may be that bound, unless its session has turned nodedb.check_page_ranges off.
+ * other. So every count that any client has got since the table's creation may be that bound, unless
+ * its session has turned nodedb.check_page_ranges off.
  * Each node notes the counts that it gives out (state/replica/size_notes.h), and the batch's node asks
  * for them.
  *
@@ -17,12 +17,14 @@
  *    asked only while they respond, in case they could not write their mark yet.
  * 4. ANALYZE and VACUUM reach other nodes late or never, so a client never gets a relpages below this
  *    copy's size. A remote table has at least one page, so that a loop runs a batch to be checked.
- * 5. A table that is older than the cluster is known by its name. It needs a reset if its name may
- *    have changed and another node has a mark.
+ * 5. A table that is older than the cluster is known by its name. Its batches are refused if its name
+ *    may have changed and another node has a mark.
  * 6. A batch that updates rows accepts no count of another copy. With a larger bound, the loop would
  *    reach its own new row versions.
  * 7. Only nodedb.check_page_ranges exempts a batch. A size that its own session or function has read
- *    proves nothing, because it may only serve to show progress.
+ *    proves nothing, because it may only serve to show progress. Nothing voids a count, because its
+ *    loop may still be running.
+ * 8. A batch counts as a size of 0, so that its loop cannot continue on another copy.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
@@ -33,6 +35,8 @@
 
 /* Note that the client gets a size of the relation. */
 extern void tid_pages_measured(Oid relid, uint64 pages);
+/* Likewise for a report about this node's files, which must also work without a majority. */
+extern void tid_pages_reported(Oid relid, uint64 pages);
 /* Note that the client gets this relpages of the relation, which need not be locked or exist. */
 extern void tid_pages_estimated(Oid relid, uint64 pages);
 /* The relpages that the client should get instead of the stored one. It locks no user table. */

@@ -190,10 +190,12 @@ BlockNumber sizes_parent_pages(Oid relid)
  * no argument with a collation, so the call's collation is free to carry the mark.
  */
 #define LOCAL_CALL_MARK C_COLLATION_OID
+#define LOCAL_SUM_MARK DEFAULT_COLLATION_OID
 
 typedef struct QueryWalk
 {
 	bool is_in_own_view;
+	bool is_in_sum;
 	bool needs_size;
 } QueryWalk;
 
@@ -238,10 +240,17 @@ static bool examine_node(Node *node, QueryWalk *walk)
 		walk->is_in_own_view = was_in_own_view;
 		return false;
 	}
+	if (IsA(node, Aggref) && walk->is_in_own_view && !walk->is_in_sum)
+	{
+		walk->is_in_sum = true;
+		(void) examine_node(node, walk);
+		walk->is_in_sum = false;
+		return false;
+	}
 	if (IsA(node, FuncExpr) && is_size_function(((FuncExpr *) node)->funcid))
 	{
 		if (walk->is_in_own_view && ((FuncExpr *) node)->funcid == F_PG_TOTAL_RELATION_SIZE)
-			((FuncExpr *) node)->inputcollid = LOCAL_CALL_MARK;
+			((FuncExpr *) node)->inputcollid = walk->is_in_sum ? LOCAL_SUM_MARK : LOCAL_CALL_MARK;
 		else
 			walk->needs_size = true;
 	}
@@ -257,6 +266,11 @@ bool sizes_prepare_query(Query *query)
 }
 
 bool sizes_call_is_local(FunctionCallInfo fcinfo)
+{
+	return sizes_call_is_shown(fcinfo) || PG_GET_COLLATION() == LOCAL_SUM_MARK;
+}
+
+bool sizes_call_is_shown(FunctionCallInfo fcinfo)
 {
 	return PG_GET_COLLATION() == LOCAL_CALL_MARK;
 }

@@ -68,5 +68,7 @@ extern BlockNumber sizes_parent_pages(Oid relid);
 extern bool sizes_prepare_query(Query *query);
 /* Whether a call of pg_total_relation_size() has that mark, and so describes this node's disk. */
 extern bool sizes_call_is_local(FunctionCallInfo fcinfo);
+/* Whether the view also shows that size by itself, and not only in a group's sum. */
+extern bool sizes_call_is_shown(FunctionCallInfo fcinfo);
 
 #endif

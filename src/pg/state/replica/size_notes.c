@@ -16,7 +16,7 @@
 
 #define SET_COUNT 512
 #define SET_ENTRIES 16
-#define REQUEST_BYTES 16
+#define REQUEST_BYTES 8
 #define REPLY_BYTES 32
 
 typedef struct NoteEntry
@@ -213,8 +213,8 @@ SizeReport size_notes_report(SizeNoteKey key)
 	int64 displaced_epoch = set->displaced_count;
 
 	SpinLockRelease(&set->lock);
-	/* Without a reset or the creation's note, the table's counts had no reliable epoch. */
-	if (displaced_epoch != 0 && key.source == 0 &&
+	/* Without the creation's note, the table's counts had no reliable epoch. */
+	if (displaced_epoch != 0 &&
 		size_notes_get((SizeNoteKey){key.table, SIZE_NOTE_CREATED}).time_us == 0)
 		displaced_epoch = PG_INT64_MAX;
 	return (SizeReport){notes->run, displaced_epoch, count.value, count.time_us};
@@ -230,7 +230,6 @@ bool size_notes_ask(NdNodeId node, SizeNoteKey key, uint32 timeout_ms, SizeRepor
 	NdReader reply;
 
 	nd_buf_u64(request, key.table);
-	nd_buf_u64(request, key.source);
 	if (mailbox_call(call, false, &reply) != NULL || nd_reader_left(&reply) != REPLY_BYTES)
 		return false;
 	report->run = (int64) nd_read_u64(&reply);
@@ -248,7 +247,6 @@ CallStatus size_notes_serve(CallRequest *call, NdBuf *reply)
 	if (nd_reader_left(&call->body) != REQUEST_BYTES)
 		return CALL_UNSUPPORTED;
 	key.table = nd_read_u64(&call->body);
-	key.source = nd_read_u64(&call->body);
 	report = size_notes_report(key);
 	nd_buf_u64(reply, (uint64) report.run);
 	nd_buf_u64(reply, (uint64) report.displaced_epoch);

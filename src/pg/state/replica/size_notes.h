@@ -27,7 +27,7 @@ typedef struct SizeNoteKey
 {
 	uint64 table;  /* for UNMARKED, the database's OID */
 	uint64 kind;   /* SizeNoteKind */
-	uint64 source; /* the epoch of the table's last reset, or for SUFFICIENT the node's run */
+	uint64 source; /* for SUFFICIENT, the node's run */
 } SizeNoteKey;
 
 typedef struct SizeNote
