@@ -6,7 +6,7 @@
 TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-containers test-assert test-long \
 	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
-	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-scale bench-several bench-sick bench-core format lint
+	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-remote bench-scale bench-several bench-sick bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
 # Build for the PostgreSQL that the tests run on, whichever pg_config is on the PATH.
 $(TEST_GOALS): export PG := $(TEST_PG)
@@ -53,6 +53,7 @@ help-tests: help-build
 	@echo "make bench-migrations  pauses caused by schema changes and maintenance, and their concurrency"
 	@echo "make bench-hot         one contended row: nodedb.submit() compared with client retries"
 	@echo "make bench-rebalance   the latency of writers while a new node fills"
+	@echo "make bench-remote      requests, round trips and CPU time of statements on remote shards"
 	@echo "make bench-several     multi-group transactions, compared with one group and two-phase commit"
 	@echo "make bench-sick        what clients notice of a sick node or a broken link; needs root"
 	@echo "make bench-core        the core, without a server"
@@ -318,6 +319,9 @@ bench-hot:
 
 bench-rebalance:
 	@test/bench/rebalance.py $(BENCH_ARGS)
+
+bench-remote:
+	@test/bench/remote.py $(BENCH_ARGS)
 
 bench-scale:
 	@test/bench/scale.py $(BENCH_ARGS)

@@ -55,10 +55,13 @@ END;
 """
 
 
-def cpu_ms(server):
-    """Return the processor time of a server, including its processes that have ended."""
+def cpu_ms(server, pids=None):
+    """Return the processor time of a server, including its processes that have ended.
+
+    A caller that passes the server's `pids` saves a search of all the machine's processes.
+    """
     total = 0
-    for pid in server.processes():
+    for pid in pids or server.processes():
         try:
             for task in os.listdir("/proc/%d/task" % pid):
                 with open("/proc/%d/task/%s/schedstat" % (pid, task)) as file:
