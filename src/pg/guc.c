@@ -199,6 +199,8 @@ static const struct config_enum_entry forward_options[] = {
 static const struct config_enum_entry read_bug_options[] = {
 	{"none", READ_BUG_NONE, false},
 	{"no_first_round", READ_BUG_NO_FIRST_ROUND, false},
+	{"no_fallback", READ_BUG_NO_FALLBACK, false},
+	{"no_range_keys", READ_BUG_NO_RANGE_KEYS, false},
 	{"no_wait", READ_BUG_NO_WAIT, false},
 	{"no_confirmation", READ_BUG_NO_CONFIRMATION, false},
 	{"any_term", READ_BUG_ANY_TERM, false},

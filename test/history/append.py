@@ -33,13 +33,20 @@ def read(connection, groups, key):
 
 
 class Lists:
-	def __init__(self, cluster, groups, seed, level=SERIALIZABLE, clients=2):
+	def __init__(self, cluster, groups, seed, level=SERIALIZABLE, clients=2, settings=""):
+		self.settings = settings
 		self.cluster, self.groups, self.level = cluster, groups, level
 		self.lock = threading.Lock()
 		self.transactions = []
 		self.keys, self.appended, self.next_key, self.next_number = list(range(KEYS_AT_ONCE)), {}, KEYS_AT_ONCE, 0
 		chance = random.Random(seed)
 		self.clients = [self._client(i, random.Random(chance.random())) for i in cluster for _ in range(clients)]
+
+	def read(self, connection, key):
+		return read(connection, self.groups, key)
+
+	def append(self, connection, key, number):
+		append(connection, self.groups, key, number)
 
 	def _plan(self, chance):
 		"""What a transaction will do. A quarter only reads."""
@@ -61,7 +68,7 @@ class Lists:
 			return plan
 
 	def _client(self, node, chance):
-		client = Client(self.cluster, node, "SET nodedb.commit_timeout = 5000")
+		client = Client(self.cluster, node, "SET nodedb.commit_timeout = 5000;" + self.settings)
 
 		def transaction():
 			plan = self._plan(chance)
@@ -73,10 +80,10 @@ class Lists:
 			def work(connection):
 				for kind, key, number in plan:
 					if kind == "read":
-						t.operations.append(("read", key, read(connection, self.groups, key)))
+						t.operations.append(("read", key, self.read(connection, key)))
 					else:
 						t.operations.append(("append", key, number))
-						append(connection, self.groups, key, number)
+						self.append(connection, key, number)
 			t.began = time.monotonic()
 			# one that says that it only reads takes another way than one that happens to
 			read_only = all(kind == "read" for kind, _, _ in plan) and chance.random() < 0.5

@@ -101,7 +101,7 @@ static void first_committer_wins(void **state)
 
 static void all_mode_pairs(void **state)
 {
-	static const uint8_t modes[] = {0, 1, 2, 3, 17, 18, 19, 20, 21, 22, 23, 24};
+	static const uint8_t modes[] = {0, 1, 2, 3, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26};
 
 	(void) state;
 	for (size_t a = 0; a < sizeof(modes); a++)

@@ -571,7 +571,7 @@ static void history_note(History *h, const KitEntry *e, const Verdict *v)
 
 static KitEntry random_entry(History *h)
 {
-	static const uint8_t modes[] = {0, 1, 2, 3, 3, 3, 17, 18, 19, 19, 20, 21, 22, 23, 24};
+	static const uint8_t modes[] = {0, 1, 2, 3, 3, 3, 17, 18, 19, 19, 20, 21, 22, 23, 24, 25, 26};
 	KitEntry	e = {0};
 	NdNodeId	node = (NdNodeId) (1 + below(h, NODES));
 	uint64_t	back = below(h, 8) == 0 ? below(h, 60) : below(h, 12);

@@ -387,7 +387,7 @@ static void malformed(void **state)
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT, 0xff), ND_INVALID);	/* key count past the end */
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 9, 4), ND_INVALID);	/* no such mode */
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 9, 16), ND_INVALID);
-	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 9, 25), ND_INVALID);
+	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 9, 27), ND_INVALID);
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 8, 0xff), ND_INVALID);	/* hashes descend */
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 18, 0x13), ND_INVALID);	/* a key repeats */
 	assert_int_equal(decode_with(GOLDEN_KEYS_AT + 18, 0x14), ND_INVALID);	/* modes descend */
@@ -630,13 +630,22 @@ static void conflict_tables(void **state)
 	for (uint8_t a = 0; a < 8; a++)
 		for (uint8_t b = 0; b < 8; b++)
 			assert_int_equal(key_modes_conflict(a + 17, b + 17), relation[a][b] == 'X');
+	/* The ranged modes are ROW EXCLUSIVE and SHARE to all modes but each other. */
+	for (int a = 25; a <= 26; a++)
+		for (int b = 17; b <= 26; b++)
+		{
+			bool		wanted = b <= 24 && relation[a == 25 ? 2 : 4][b - 17] == 'X';
+
+			assert_int_equal(key_modes_conflict(a, b), wanted);
+			assert_int_equal(key_modes_conflict(b, a), wanted);
+		}
 	for (int a = 0; a < 256; a++)
 		for (int b = 0; b < 256; b++)
 		{
 			bool		a_row = a < 4;
 			bool		b_row = b < 4;
-			bool		a_rel = a >= 17 && a <= 24;
-			bool		b_rel = b >= 17 && b <= 24;
+			bool		a_rel = a >= 17 && a <= 26;
+			bool		b_rel = b >= 17 && b <= 26;
 
 			if (!(a_row && b_row) && !(a_rel && b_rel))
 				assert_false(key_modes_conflict((uint8_t) a, (uint8_t) b));

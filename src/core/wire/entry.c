@@ -8,6 +8,7 @@
  * 3. Rejecting is safe: every replica rejects the same bytes alike, since nothing but the bytes decides.
  */
 #include "entry.h"
+#include "range_modes.h"
 
 #include <stdlib.h>
 
@@ -20,7 +21,7 @@ _Static_assert(KEY_REL_ACCESS_EXCLUSIVE == 16 + 8, "relation modes are lock.h's 
 
 static bool key_mode_valid(uint8_t mode)
 {
-	return mode <= KEY_ROW_UPDATE || (mode >= KEY_REL_ACCESS_SHARE && mode <= KEY_REL_ACCESS_EXCLUSIVE);
+	return mode <= KEY_ROW_UPDATE || (mode >= KEY_REL_ACCESS_SHARE && mode <= KEY_RANGED_SHARE);
 }
 
 static bool lock_mode_valid(uint8_t mode)
@@ -634,6 +635,10 @@ bool key_modes_conflict(uint8_t a, uint8_t b)
 
 	if (!key_mode_valid(a) || !key_mode_valid(b) || (a < 16) != (b < 16))
 		return false;
+	if (a >= KEY_RANGED_ROW_EXCLUSIVE && b >= KEY_RANGED_ROW_EXCLUSIVE)
+		return false;
+	a = key_mode_without_ranges(a);
+	b = key_mode_without_ranges(b);
 	return ((a < 16 ? row[a] : relation[a - 16]) & M(b)) != 0;
 #undef M
 }

@@ -22,6 +22,7 @@
 #include "node/routes_internal.h"
 #include "split_internal.h"
 #include "node/witness.h"
+#include "core/wire/range_modes.h"
 
 #define BLOCKING_TIMEOUTS 10 /* election timeouts for which a leaderless group may hold up others */
 
@@ -285,7 +286,8 @@ static NdStatus examine_marker(Node *n, const EntryHeader *outcome, uint64_t mar
 	if (groups[outcome->n_groups - 1] == outcome->n_groups &&
 		entry_decode(e.payload->data, e.payload->len, &h) == ND_OK)
 		for (uint32_t i = 0; i < h.n_keys; i++)
-			r->is_schema_change |= entry_key(&h, i).mode >= KEY_REL_EXCLUSIVE;
+			r->is_schema_change |=
+				key_mode_without_ranges(entry_key(&h, i).mode) >= KEY_REL_EXCLUSIVE;
 	nd_blob_unref(e.payload);
 	return ND_OK;
 }

@@ -64,6 +64,7 @@ typedef struct IndexFacts
 	Oid table;
 	bool calls_user_code;
 	bool depends_on_oids;
+	bool is_reproducible;
 	bool is_settled;	/* it does not await the comparison of a concurrent build */
 	uint64 fingerprint; /* 0 until it is needed */
 } IndexFacts;
@@ -127,6 +128,17 @@ static bool may_read_session(Node *node)
 	return index_values_find_user_code(node, NULL) || converts_text(node, NULL);
 }
 
+static bool is_added_function(Oid function, void *arg)
+{
+	return function >= FirstNormalObjectId;
+}
+
+static bool calls_added_function(Node *node, void *arg)
+{
+	return node != NULL && (check_functions_in_node(node, is_added_function, NULL) ||
+							expression_tree_walker(node, calls_added_function, NULL));
+}
+
 static bool reads_oid_aliases(Node *node, void *arg)
 {
 	return node != NULL && ((IsA(node, Var) && value_holds_oid_aliases(exprType(node))) ||
@@ -147,6 +159,9 @@ static IndexFacts find_facts(Relation index)
 	return (IndexFacts){.index = RelationGetRelid(index),
 						.table = index->rd_index->indrelid,
 						.calls_user_code = index_values_find_user_code(both, NULL),
+						.is_reproducible = !may_read_session(expressions) &&
+										   !calls_added_function(expressions, NULL) &&
+										   !reads_oids(expressions, NULL),
 						.depends_on_oids =
 							reads_oid_aliases(both, NULL) ||
 							(reads_oids(expressions, NULL) && !may_read_session(both))};
@@ -186,6 +201,11 @@ bool index_values_call_user_code(Relation index)
 bool index_values_depend_on_oids(Relation index)
 {
 	return index_values_are_computed(index) && facts_of(index)->depends_on_oids;
+}
+
+bool index_values_are_reproducible(Relation index)
+{
+	return facts_of(index)->is_reproducible;
 }
 
 void index_values_note_write(Relation index)
@@ -447,6 +467,7 @@ static IndexValues *evaluate_index(PreparedIndex *index, ExprContext *context)
 
 	if (!index->has_states)
 		prepare_states(index);
+	result->index = index->oid;
 	result->fingerprint = index->fingerprint;
 	result->has_entry = ExecQual(index->predicate, context);
 	result->count = 0;

@@ -17,6 +17,7 @@
 /* A row's values in one index. */
 typedef struct IndexValues
 {
+	Oid index;
 	uint64 fingerprint;
 	bool has_entry; /* the row satisfies the predicate */
 	int count;		/* of the index's expressions, or 0 without an entry */
@@ -46,6 +47,8 @@ extern bool index_values_depend_on_oids(Relation index);
 extern bool index_values_call_user_code(Relation index);
 /* The same for an analyzed expression, or a list of them. */
 extern bool index_values_find_user_code(Node *expression, void *context);
+/* Whether it calls only built-in functions, and no setting can change their results. */
+extern bool index_values_are_reproducible(Relation index);
 /* Call this before a row enters the index. A digest that awaits its comparison lacks that row. */
 extern void index_values_note_write(Relation index);
 /* The types of its expressions. This calls no function of the index. */

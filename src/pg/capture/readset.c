@@ -9,6 +9,7 @@
 #include "util/catalog_scan.h"
 #include "util/own_table.h"
 #include "parallel_reads.h"
+#include "range_reads.h"
 #include "util/process_mode.h"
 
 #include "access/genam.h"
@@ -42,7 +43,7 @@ bool readset_wanted(Relation rel)
 		rel->rd_rel->relpersistence == RELPERSISTENCE_PERMANENT && !is_transient_table(rel);
 }
 
-static void add(uint64 hash, uint8 mode, NdGroupId group, const KeySource *source)
+static bool add(uint64 hash, uint8 mode, NdGroupId group, const KeySource *source)
 {
 	EntryKey	key;
 	ReadKey    *entry;
@@ -63,6 +64,7 @@ static void add(uint64 hash, uint8 mode, NdGroupId group, const KeySource *sourc
 		entry->source = *source;
 		entry->group = group;
 	}
+	return !found;
 }
 
 static void note_table(Oid relid)
@@ -136,7 +138,7 @@ static void add_key(Relation rel, RelationEntry *entry, uint64 hash, uint8 mode,
 	note_table(entry->relid);
 	add(hash, mode, entry->group, source);
 	add(entry->hash, KEY_REL_ROW_SHARE, entry->group, &table);
-	if (mode == KEY_REL_SHARE)
+	if (mode != KEY_ROW_SHARE)
 		add(keys_any_value(entry), KEY_REL_SHARE, entry->group, &table);
 }
 
@@ -241,23 +243,30 @@ int readset_named_columns(Relation rel, Oid indexoid)
 	return index->trusted ? index->n_columns : 0;
 }
 
-void readset_prefix(Relation rel, Oid indexoid, Datum *values, bool *nulls, int n)
+uint64 readset_prefix(Relation rel, Oid indexoid, Datum *values, bool *nulls, int n, uint8 mode)
 {
+	int			named = readset_named_columns(rel, indexoid);
 	RelationEntry *entry = relation_entry_full(rel);
 	ValueIndex *index = find_values(entry->info, indexoid);
-	KeySource	source = {.relid = entry->relid, .row = true, .index = indexoid};
-	MemoryContext caller;
-	uint64		hash;
+	KeySource	source = {.relid = entry->relid};
+	uint64		hash = entry->hash;
 
-	if (index == NULL || n > index->n_columns)
+	if (index != NULL && n > 0 && named > 0)
 	{
-		readset_relation(rel);
-		return;
+		MemoryContext caller = row_begin();
+
+		hash = keys_prefix(index, values, nulls, Min(n, index->n_columns));
+		row_end(caller);
+		source = (KeySource) {.relid = entry->relid, .row = true, .index = indexoid};
 	}
-	caller = row_begin();
-	hash = keys_prefix(index, values, nulls, n);
-	row_end(caller);
-	add_key(rel, entry, hash, KEY_REL_SHARE, &source);
+	add_key(rel, entry, hash, mode, &source);
+	return hash;
+}
+
+bool readset_share(uint64 hash, NdGroupId group, const KeySource *source)
+{
+	note_table(source->relid);
+	return add(hash, KEY_REL_SHARE, group, source);
 }
 
 bool readset_names_rows(Relation rel, Oid indexoid)
@@ -277,6 +286,8 @@ EntryKey *readset_keys(uint32 *n, NdGroupId **groups)
 	*groups = NULL;
 	if (keys == NULL)
 		return NULL;
+	if (!escalated)
+		range_reads_list();
 	out = MemoryContextAllocHuge(CurrentMemoryContext, hash_get_num_entries(keys) * sizeof(EntryKey));
 	*groups = MemoryContextAllocHuge(CurrentMemoryContext, hash_get_num_entries(keys) * sizeof(NdGroupId));
 	hash_seq_init(&scan, keys);
@@ -311,6 +322,7 @@ void readset_reset(void)
 	keys = NULL;				/* both went with their memory context */
 	tables = NIL;
 	escalated = false;
+	range_reads_reset();
 	parallel_reads_clear();
 	if (scratch != NULL)
 		MemoryContextReset(scratch);

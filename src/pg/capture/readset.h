@@ -6,6 +6,7 @@
  *   a unique value   present or not, by a unique index: in SHARE mode, with the relation in ROW SHARE (bulk changes name no rows)
  *   a value          rows that have it, of leading columns of any other index: in the SHARE mode of relations, with the key for all values of the table in the
  *                    same (bulk changes name no values) and the relation in ROW SHARE. Rows that were found are named besides, each by itself
+ *   a range          see range_reads.h
  *
  * Why a value is enough. Let the scan look for v in the first columns of index X, whatever it asks of the other ones. Another entry changes its answer if a row that X gives
  * under v comes, goes, or is given differently. If it changes a column of X, its key or what X includes, or one that X's predicate looks at, it names the row's old
@@ -39,8 +40,13 @@ extern void readset_row(Relation rel, TupleTableSlot *slot);
 extern bool readset_value(Relation rel, Oid indexoid, Datum *values);
 /* How many of the index's leading columns have values that all writers name; 0: none, or not all writers do. */
 extern int	readset_named_columns(Relation rel, Oid indexoid);
-/* Rows with these values of the first n of them. */
-extern void readset_prefix(Relation rel, Oid indexoid, Datum *values, bool *nulls, int n);
+/*
+ * Note the rows with these values in the first n columns, by as many columns as all writers name, or
+ * else by the table. Returns the key, which is taken in `mode`.
+ */
+extern uint64 readset_prefix(Relation rel, Oid indexoid, Datum *values, bool *nulls, int n, uint8 mode);
+/* Add a key in SHARE mode, without any catalog access. Returns whether it is new. */
+extern bool readset_share(uint64 hash, NdGroupId group, const KeySource *source);
 /* Rows of this table found by the index are named by readset_value() already: it is the table's identity. */
 extern bool readset_names_rows(Relation rel, Oid indexoid);
 /* palloc'd, with the group of each; their number, 0: nothing was read. */

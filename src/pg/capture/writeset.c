@@ -19,6 +19,7 @@
 #include "state/applier/index_aside.h"
 #include "index_values.h"
 #include "lock_chain.h"
+#include "range_keys.h"
 #include "value_names.h"
 #include "state/replica/row_storage.h"
 #include "state/member/databases.h"
@@ -923,7 +924,10 @@ static void record_insert(Relation rel, TupleTableSlot *slot, bool keys)
 	caller = row_begin();
 	row_tid = slot->tts_tid;
 	if (keys)
+	{
+		range_keys_note(rel, entry, info, &(RangeChange) {.row = slot, .index_values = index_values});
 		keys_insert(rel, entry, info, slot->tts_values, slot->tts_isnull);
+	}
 	relno = announce(entry, info);
 	announce_path(info);
 	record_index_values(info, relno, index_values, 0);
@@ -997,6 +1001,7 @@ void writeset_update(Relation rel, HeapTuple old, TupleTableSlot *slot, LockTupl
 	row_tid = old->t_self;
 	drop_last_lock(rel, &old->t_self, (uint8) mode);
 	identity_changed = identity_differs(rel, info, old_values, old_nulls, slot->tts_values, slot->tts_isnull);
+	range_keys_note(rel, entry, info, &(RangeChange) {old_values, old_nulls, slot, index_values});
 	keys_update(rel, entry, info, old_values, old_nulls, slot->tts_values, slot->tts_isnull, identity_changed, (uint8) mode);
 	relno = announce(entry, info);
 	announce_path(info);
@@ -1029,6 +1034,7 @@ static void record_delete(Relation rel, HeapTuple old, char op)
 	deform(rel, old, &values, &nulls);
 	row_tid = old->t_self;
 	drop_last_lock(rel, &old->t_self, LockTupleExclusive);
+	range_keys_note(rel, entry, info, &(RangeChange) {values, nulls});
 	keys_delete(rel, entry, info, values, nulls);
 	relno = announce(entry, info);
 	announce_path(info);		/* the applier opens the indexes for any change */

@@ -24,6 +24,7 @@
 #include "writeset_internal.h"
 
 #include "old_values.h"
+#include "range_keys.h"
 
 #include "access/genam.h"
 #include "catalog/index.h"
@@ -96,7 +97,7 @@ static bool evaluate(KeyIndex *key, TupleDesc desc, Datum *row_values, bool *row
 
 /* ---- hashes ---- */
 
-static uint64 hash_value(KeyColumn *column, Datum value)
+uint64 key_column_hash(KeyColumn *column, Datum value)
 {
 	const char *text;
 	Size		len;
@@ -139,7 +140,7 @@ bool keys_unique(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls
 		if (null && !key->nulls_not_distinct)
 			present = false;
 		else
-			hashes[i] = null ? HASH_OF_NULL : hash_value(&key->columns[i], value);
+			hashes[i] = null ? HASH_OF_NULL : key_column_hash(&key->columns[i], value);
 	}
 	if (key->evaluated)
 		ResetPerTupleExprContext(evaluator_state());
@@ -256,7 +257,7 @@ uint64 keys_value_or_null(KeyIndex *key, Datum *values, const bool *nulls)
 	uint64		hashes[INDEX_MAX_KEYS];
 
 	for (int i = 0; i < key->n_columns; i++)
-		hashes[i] = nulls != NULL && nulls[i] ? HASH_OF_NULL : hash_value(&key->columns[i], values[i]);
+		hashes[i] = nulls != NULL && nulls[i] ? HASH_OF_NULL : key_column_hash(&key->columns[i], values[i]);
 	return nd_checksum(hashes, key->n_columns * sizeof(uint64), key->seed);
 }
 
@@ -272,7 +273,7 @@ uint64 keys_any_value(const RelationEntry *entry)
 
 static uint64 longer_prefix(ValueIndex *index, int i, Datum value, bool null, uint64 hash)
 {
-	const uint64 column[] = {index->places[i], null ? HASH_OF_NULL : hash_value(&index->columns[i], value)};
+	const uint64 column[] = {index->places[i], null ? HASH_OF_NULL : key_column_hash(&index->columns[i], value)};
 
 	return nd_checksum(column, sizeof(column), hash);
 }

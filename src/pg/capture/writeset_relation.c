@@ -10,6 +10,7 @@
  */
 #include "writeset_internal.h"
 #include "placement.h"
+#include "range_keys.h"
 
 #include "util/relcache_callbacks.h"
 
@@ -177,7 +178,7 @@ static bool find_hash_function(Oid equality, Oid *function, HashKind *kind)
 }
 
 /* false: no hash agrees with this column's equality on every node. */
-static bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx)
+bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx)
 {
 	Oid			base = getBaseType(typid);
 	Oid			opcintype = index->rd_opcintype[i];

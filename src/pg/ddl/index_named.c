@@ -22,6 +22,7 @@
 #include "ddl_internal.h"
 #include "index_definition.h"
 #include "capture/readset.h"
+#include "state/member/cluster_version.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -48,7 +49,7 @@ bool		ddl_adopting_remote = false;
 
 /* Is there a value to be named that is no key anyhow? As in capture/writeset_relation.c, but for types. */
 static bool
-has_values(Oid index)
+has_values(Oid index, bool expressions)
 {
 	HeapTuple	tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
 	FormData_pg_class class;
@@ -58,7 +59,8 @@ has_values(Oid index)
 	if (!HeapTupleIsValid(tuple))
 		return false;
 	form = (Form_pg_index) GETSTRUCT(tuple);
-	has = nodedb_pg_class(index, &class) && (class.relam == BTREE_AM_OID || class.relam == HASH_AM_OID) && form->indkey.values[0] > 0 && (!form->indisunique || form->indnkeyatts > 1);
+	has = nodedb_pg_class(index, &class) && (class.relam == BTREE_AM_OID || class.relam == HASH_AM_OID) &&
+		(form->indkey.values[0] > 0 || expressions) && (!form->indisunique || form->indnkeyatts > 1);
 	ReleaseSysCache(tuple);
 	return has;
 }
@@ -83,7 +85,7 @@ mark(Oid index)
 /* ---- at the origin ---- */
 
 static bool
-can_be_named(Oid index)
+can_be_named(Oid index, bool expressions)
 {
 	char		relkind = get_rel_relkind(index);
 	Oid			table;
@@ -92,7 +94,41 @@ can_be_named(Oid index)
 		return false;
 	table = IndexGetRelation(index, true);
 	relkind = OidIsValid(table) ? get_rel_relkind(table) : '\0';
-	return (relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE) && ddl_relation_scope(table) == DDL_CLUSTER && has_values(index);
+	return (relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE) && ddl_relation_scope(table) == DDL_CLUSTER && has_values(index, expressions);
+}
+
+static bool
+is_unique(Oid index)
+{
+	Relation	rel = RelationIdGetRelation(index);
+	bool		result = rel->rd_index->indisunique;
+
+	RelationClose(rel);
+	return result;
+}
+
+/* A unique index needs no mark, because all nodes have it. But earlier writers lack its keys too. */
+static void
+begin_unique_values(Oid index)
+{
+	Relation	rel;
+
+	if (get_rel_relkind(index) != RELKIND_INDEX)
+		return;
+	rel = RelationIdGetRelation(IndexGetRelation(index, false));
+	if (rel->rd_createSubid == InvalidSubTransactionId && nodedb_is_distributed(rel) && is_unique(index))
+		writeset_values_begin(RelationGetRelid(rel));
+	RelationClose(rel);
+}
+
+/* Add a new index to the list if it is to be marked. A node may have run an extension's script by itself. */
+static List *
+note_new_index(const DdlCommand *c, List *indexes, Oid index)
+{
+	if (!ddl_is_extension(c->stmt) && can_be_named(index, cluster_runs_0_7()))
+		return list_append_unique_oid(indexes, index);
+	begin_unique_values(index);
+	return indexes;
 }
 
 void
@@ -103,14 +139,14 @@ ddl_name_values(DdlCommand *c)
 	List	   *names = NIL;
 	ListCell   *lc;
 
-	if (OidIsValid(c->adopted) && can_be_named(c->adopted))
-		indexes = list_make1_oid(c->adopted);
+	if (OidIsValid(c->adopted))
+		indexes = note_new_index(c, indexes, c->adopted);
 	foreach(lc, c->created)
 	{
 		ObjectAddress *object = lfirst(lc);
 
-		if (object->classId == RelationRelationId && object->objectSubId == 0 && can_be_named(object->objectId))
-			indexes = list_append_unique_oid(indexes, object->objectId);
+		if (object->classId == RelationRelationId && object->objectSubId == 0)
+			indexes = note_new_index(c, indexes, object->objectId);
 	}
 	foreach(lc, indexes)
 	{
@@ -136,7 +172,7 @@ ddl_name_indexes(Oid relid)
 
 	table_close(rel, NoLock);
 	foreach(lc, indexes)
-		if (get_index_isvalid(lfirst_oid(lc)) && can_be_named(lfirst_oid(lc)))
+		if (get_index_isvalid(lfirst_oid(lc)) && can_be_named(lfirst_oid(lc), true))
 			mark(lfirst_oid(lc));
 }
 

@@ -324,6 +324,7 @@ finish_cluster(DdlCommand *c)
 	if (ddl_is_extension(c->stmt))
 	{
 		ddl_extension_made(c->stmt);
+		ddl_name_values(c);
 		return;
 	}
 	if (cluster_runs_0_7())

@@ -52,6 +52,7 @@
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
+#include "capture/range_keys.h"
 #include "capture/readset.h"
 #include "capture/writeset_internal.h"
 #include "locks/acquire.h"
@@ -897,12 +898,13 @@ void
 commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const EntryLocks *locks, const uint64 *chunks, uint32 n_chunks)
 {
 	uint64		base = commit_base(part->group);	/* before the strikes that are honoured (voided.h) */
+	TxnPart		ranged = range_keys_add(part);
 
 	value_names_check();
 	nd_buf_init(entry);
 	session_order_encode(entry, part->group);
 	commit_name_database(entry);
-	if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locks, commit_txn_id(), base, part->keys, part->n_keys,
+	if (entry_encode_locked(entry, commit_honoured_strikes(part->group), locks, commit_txn_id(), base, ranged.keys, ranged.n_keys,
 							Min(read_base, base), part->reads, part->n_reads, chunks, n_chunks) == ND_INVALID)
 	{
 		nd_buf_free(entry);

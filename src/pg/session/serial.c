@@ -11,6 +11,7 @@
  *   scan by a unique index that gives a value for every key column: the value is the read, there or not, and the row with it
  *   scan by a named index (ddl/index_named.c) that gives values for its first columns: these are the read, and the rows that it finds (capture/readset.h)
  *   both: some values, as of an array, are each a read, up to COMBINATIONS_MAX; and by an index scan, an index-only scan or a bitmap of such alone
+ *   any other scan by such an index: the range that it has passed, and the rows that it finds (capture/range_reads.h)
  *   the queries of foreign keys: they lock the row that they look for, and that lock is a key; what they must not see is protected by it
  *
  * How: a node's ExecProcNode is wrapped. Its scan keys hold the values looked for once it has run, so they are noted after its first call, and after the first one behind
@@ -21,6 +22,7 @@
 #include "serial.h"
 
 #include "foreign_key_query.h"
+#include "serial_progress.h"
 #include "shmem.h"
 #include "util/process_mode.h"
 #include "session.h"
@@ -60,6 +62,16 @@ typedef struct LookUp
 	int			n_arrays;
 	bool		unique;			/* a value for each key column names all that it reads */
 } LookUp;
+
+/* The first call of a node that scans a table by one or more indexes. */
+typedef struct FirstCall
+{
+	ScanState  *node;
+	bool		uses_ranges;
+	bool		is_done;
+	bool		has_row;
+	bool		is_followed;	/* by serial_progress.c */
+} FirstCall;
 
 void
 serial_forget(void)
@@ -217,10 +229,11 @@ wanted_of(const LookUp *look, Wanted *wanted)
 	return true;
 }
 
-/* Each combination of the first n columns' values. */
-static void
-note_combinations(Relation rel, Relation index, const Wanted *wanted, int n, bool unique)
+/* Each combination of the first n columns' values. With a `scan` they are ranges, and the last one is returned. */
+static RangeRead *
+note_combinations(Relation rel, Relation index, const Wanted *wanted, int n, bool unique, const RangeScan *scan)
 {
+	RangeRead  *range = NULL;
 	Datum		values[INDEX_MAX_KEYS];
 	bool		nulls[INDEX_MAX_KEYS];
 	int			at[INDEX_MAX_KEYS] = {0};
@@ -233,13 +246,16 @@ note_combinations(Relation rel, Relation index, const Wanted *wanted, int n, boo
 			nulls[i] = wanted[i].null;
 			values[i] = nulls[i] ? (Datum) 0 : wanted[i].values[at[i]];
 		}
-		if (!unique)
-			readset_prefix(rel, RelationGetRelid(index), values, nulls, n);
+		if (scan != NULL)
+			range = range_reads_note(scan, values, nulls);
+		else if (!unique)
+			(void) readset_prefix(rel, RelationGetRelid(index), values, nulls, n, KEY_REL_SHARE);
 		else if (!readset_value(rel, RelationGetRelid(index), values))
 			readset_relation(rel);
 		for (column = n - 1; column >= 0 && ++at[column] == wanted[column].n; column--)
 			at[column] = 0;
 	} while (column >= 0);
+	return range;
 }
 
 /* How many leading columns, n_max at most, does it give values for, not too many altogether? */
@@ -254,10 +270,39 @@ n_wanted(const Wanted *wanted, int n_max, bool nulls)
 	return n;
 }
 
+/* A bitmap scan that needs no column may skip all-visible pages. */
+static bool
+fetches_rows(const ScanState *node)
+{
+	return IsA(node, IndexScanState) ||
+		(IsA(node, BitmapHeapScanState) && (node->ps.plan->targetlist != NIL || node->ps.plan->qual != NIL));
+}
+
+/* Returns false if ranges would be no narrower than the values of the first `named` columns. */
+static bool
+note_ranges(FirstCall *call, const LookUp *look, const Wanted *wanted, int named)
+{
+	RangeScan	scan = {.rel = call->node->ss_currentRelation, .keys = look->keys, .key_count = look->n_keys,
+		.fetches_rows = fetches_rows(call->node)};
+	RangeRead  *range;
+
+	if (!call->uses_ranges || named == look->index->rd_index->indnkeyatts)
+		return false;
+	scan.index = range_reads_index(scan.rel, RelationGetRelid(look->index));
+	if (scan.index == NULL)
+		return false;
+	scan.prefix_count = n_wanted(wanted, scan.index->hashed_count, true);
+	range = note_combinations(scan.rel, look->index, wanted, scan.prefix_count, false, &scan);
+	if (range != NULL && call->has_row)
+		call->is_followed = serial_progress_start(call->node, look->index, &scan, range);
+	return true;
+}
+
 /* The values that it has looked for; false: it may have read more than rows with these. */
 static bool
-note_values(Relation rel, const LookUp *look)
+note_values(FirstCall *call, const LookUp *look)
 {
+	Relation	rel = call->node->ss_currentRelation;
 	Wanted		wanted[INDEX_MAX_KEYS] = {0};
 	int			n_columns = look->index->rd_index->indnkeyatts;
 	int			n;
@@ -266,12 +311,14 @@ note_values(Relation rel, const LookUp *look)
 		return true;
 	if (look->unique && n_wanted(wanted, n_columns, false) == n_columns)
 	{
-		note_combinations(rel, look->index, wanted, n_columns, true);
+		(void) note_combinations(rel, look->index, wanted, n_columns, true, NULL);
 		return true;
 	}
 	n = n_wanted(wanted, readset_named_columns(rel, RelationGetRelid(look->index)), true);
+	if (note_ranges(call, look, wanted, n))
+		return true;
 	if (n > 0)
-		note_combinations(rel, look->index, wanted, n, false);
+		(void) note_combinations(rel, look->index, wanted, n, false, NULL);
 	return n > 0;
 }
 
@@ -284,16 +331,29 @@ unique_names_rows(Relation rel, Relation index, bool heap_is_read)
 }
 
 static bool
-can_note(Relation rel, const LookUp *look)
+can_note(FirstCall *call, const LookUp *look)
 {
-	return look->index != NULL && (look->unique || readset_named_columns(rel, RelationGetRelid(look->index)) > 0);
+	Relation	rel = call->node->ss_currentRelation;
+
+	return look->index != NULL && (look->unique || readset_named_columns(rel, RelationGetRelid(look->index)) > 0 ||
+								   range_reads_index(rel, RelationGetRelid(look->index)) != NULL);
 }
 
-typedef bool (*LookUpVisit) (Relation rel, const LookUp *look);
+/* A BitmapAnd skips its remaining inputs once its result is empty. Their scan keys are then not computed. */
+static bool
+was_skipped(const PlanState *input)
+{
+	const BitmapIndexScanState *scan = (const BitmapIndexScanState *) input;
+
+	return input->chgParam != NULL ||
+		(IsA(input, BitmapIndexScanState) && scan->biss_NumRuntimeKeys + scan->biss_NumArrayKeys > 0 && !scan->biss_RuntimeKeysReady);
+}
+
+typedef bool (*LookUpVisit) (FirstCall *call, const LookUp *look);
 
 /* False: the visit says so of a look-up, or there is something else. All of a bitmap's count, below AND too: a row comes into what both give by either. */
 static bool
-each_look_up(PlanState *node, Relation rel, LookUpVisit visit)
+each_look_up(PlanState *node, FirstCall *call, LookUpVisit visit)
 {
 	LookUp		look = {0};
 	bool		heap_is_read = !IsA(node, IndexOnlyScanState);
@@ -316,7 +376,7 @@ each_look_up(PlanState *node, Relation rel, LookUpVisit visit)
 				.n_arrays = ((BitmapIndexScanState *) node)->biss_NumArrayKeys};
 			break;
 		case T_BitmapHeapScanState:
-			return each_look_up(outerPlanState(node), rel, visit);
+			return each_look_up(outerPlanState(node), call, visit);
 		case T_BitmapAndState:
 			nodes = ((BitmapAndState *) node)->bitmapplans;
 			n = ((BitmapAndState *) node)->nplans;
@@ -330,11 +390,11 @@ each_look_up(PlanState *node, Relation rel, LookUpVisit visit)
 	}
 	if (nodes == NULL)
 	{
-		look.unique = look.index != NULL && unique_names_rows(rel, look.index, heap_is_read);
-		return visit(rel, &look);
+		look.unique = look.index != NULL && unique_names_rows(call->node->ss_currentRelation, look.index, heap_is_read);
+		return visit(call, &look);
 	}
 	for (int i = 0; i < n; i++)
-		if (!each_look_up(nodes[i], rel, visit))
+		if (!(call->is_done && was_skipped(nodes[i])) && !each_look_up(nodes[i], call, visit))
 			return false;
 	return true;
 }
@@ -384,6 +444,17 @@ covered_scan(PlanState *node)
 	return run_covered(node, true);
 }
 
+static TupleTableSlot *
+followed_scan(PlanState *node)
+{
+	ScanProgress *progress = serial_progress_suspend((ScanState *) node);
+	TupleTableSlot *slot = run_covered(node, true);
+
+	if (progress != NULL && !TupIsNull(slot))
+		serial_progress_advance(progress);
+	return slot;
+}
+
 static TupleTableSlot *noted_scan(PlanState *node);
 
 static void
@@ -394,15 +465,16 @@ begins_again(Datum node)
 
 /* The first call of an index scan's node, or of a bitmap's, after it was made or made to begin again. */
 static TupleTableSlot *
-noted_scan(PlanState *node)
+run_and_note(PlanState *node)
 {
 	Relation	rel = ((ScanState *) node)->ss_currentRelation;
 	bool		foreign_key = is_of_foreign_key(node->state);
+	FirstCall	call = {.node = (ScanState *) node, .uses_ranges = !foreign_key};
 	TupleTableSlot *slot;
 	MemoryContext work;
 	MemoryContext caller;
 
-	if (!foreign_key && !each_look_up(node, rel, can_note))
+	if (!foreign_key && !each_look_up(node, &call, can_note))
 	{
 		readset_relation(rel);
 		become(node, *original_of(node));
@@ -413,12 +485,34 @@ noted_scan(PlanState *node)
 		return slot;
 	work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look-up", ALLOCSET_SMALL_SIZES);
 	caller = MemoryContextSwitchTo(work);
-	if (!each_look_up(node, rel, note_values))
+	call.is_done = true;
+	call.has_row = !TupIsNull(slot);
+	if (!each_look_up(node, &call, note_values))
 		readset_relation(rel);
 	MemoryContextSwitchTo(caller);
 	MemoryContextDelete(work);
-	become(node, covered_scan);
+	become(node, call.is_followed ? followed_scan : covered_scan);
 	RegisterExprContextCallback(node->ps_ExprContext, begins_again, PointerGetDatum(node));
+	return slot;
+}
+
+/* An error can reveal something about the rows before the scan is noted, and the transaction may survive it. */
+static TupleTableSlot *
+noted_scan(PlanState *node)
+{
+	const RelationEntry *table = relation_entry(RelationGetRelid(((ScanState *) node)->ss_currentRelation));
+	TupleTableSlot *volatile slot = NULL;
+
+	PG_TRY();
+	{
+		slot = run_and_note(node);
+	}
+	PG_CATCH();
+	{
+		(void) readset_share(table->hash, table->group, &(KeySource) {.relid = table->relid});
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
 	return slot;
 }
 
