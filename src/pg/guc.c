@@ -85,6 +85,7 @@ int			nodedb_rebalance_delay;
 int			nodedb_snapshot_history;
 int			nodedb_reserved_workers;
 int			nodedb_max_branches;
+int			remote_batch_rows_max;
 int			nodedb_drain_delay;
 int			nodedb_drain_timeout;
 
@@ -205,6 +206,17 @@ static const struct config_enum_entry read_bug_options[] = {
 	{"no_confirmation", READ_BUG_NO_CONFIRMATION, false},
 	{"any_term", READ_BUG_ANY_TERM, false},
 	{"no_expiry", READ_BUG_NO_EXPIRY, false},
+	{NULL, 0, false}
+};
+
+static const struct config_enum_entry remote_bug_options[] = {
+	{"none", REMOTE_BUG_NONE, false},
+	{"lock_index_ignored", REMOTE_BUG_LOCK_INDEX_IGNORED, false},
+	{"replaced_row_live", REMOTE_BUG_REPLACED_ROW_LIVE, false},
+	{"queue_in_savepoint", REMOTE_BUG_QUEUE_IN_SAVEPOINT, false},
+	{"changed_value_kept", REMOTE_BUG_CHANGED_VALUE_KEPT, false},
+	{"parent_unlocked", REMOTE_BUG_PARENT_UNLOCKED, false},
+	{"stale_probe", REMOTE_BUG_STALE_PROBE, false},
 	{NULL, 0, false}
 };
 
@@ -729,6 +741,14 @@ static const Setting settings[] = {
 	 "Disables one safeguard of consistent reads (for developers).",
 	 "Tests use this setting to show that they detect stale reads. Never set it in production.",
 	 ENUM_VALUE(PLANTED(read_bug), READ_BUG_NONE, read_bug_options)},
+	{"nodedb.debug_remote_bug", PGC_SUSET, HIDDEN,
+	 "Disables one safeguard of writes to remote shards (for developers).",
+	 "Tests use this setting to show that they detect wrong results. Never set it in production.",
+	 ENUM_VALUE(PLANTED(remote_bug), REMOTE_BUG_NONE, remote_bug_options)},
+	{"nodedb.debug_batch_rows", PGC_SUSET, HIDDEN,
+	 "Limits the number of rows in a batch of remote writes (for developers).",
+	 "Tests use this setting to reach the ends of batches with few rows. 0 means no limit.",
+	 INT_VALUE(&remote_batch_rows_max, 0, 0, PG_INT32_MAX)},
 	{"nodedb.debug_apply_bug", PGC_SIGHUP, HIDDEN,
 	 "Disables one safeguard of replication (for developers).",
 	 "Tests use this setting to show that they detect wrong results. It corrupts data, so never "

@@ -13,6 +13,7 @@
  */
 #include "hooks.h"
 
+#include "scale/remote/write_queue.h"
 #include "state/member/conversion.h"
 #include "shmem.h"
 
@@ -73,6 +74,7 @@ static UtilityHook *const outer_utility_rows[] = {
 
 static UtilityHook *const inner_utility_rows[] = {
 	drain_exit_utility,			/* ends a drained node's session before a new transaction */
+	write_queue_utility,		/* sends queued remote changes before their tables change */
 	restore_utility,			/* adapts or refuses the command before it is recorded */
 	subscription_utility,		/* replicates the result of a command on a subscription */
 	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
@@ -130,6 +132,8 @@ static ExecutorRow inner_executor_rows[] = {
 	{read_executor_start, read_executor_run},
 	/* Sends the filters of a statement that changes rows to the nodes that store them. */
 	{pushdown_executor_start},
+	/* Sends the queued remote changes that must not outlast the statement. */
+	{NULL, write_queue_executor_run, write_queue_executor_run},
 	/* Batches an INSERT's remote rows. It is inside read.c, which must see their errors. */
 	{insert_batch_executor_start, insert_batch_executor_run},
 	{earlier_executor, earlier_executor, earlier_executor, earlier_executor},

@@ -8,6 +8,7 @@
 #include "capture/row.h"
 
 #include "capture/writeset_internal.h"
+#include "state/replica/replicas.h"
 
 #include "access/stratnum.h"
 #include "access/table.h"
@@ -29,9 +30,25 @@ Oid row_wanted_table(const PlannedStmt *plan)
 			   : InvalidOid;
 }
 
-/* If the plan scans only the statement's table, return its conditions in *first and *second. */
-static bool find_scan_conditions(const Plan *plan, List **first, List **second)
+/* Whether the plan's tables are a partitioned table and the only partition that was not pruned. */
+static bool scans_one_remote_shard(const PlannedStmt *plan)
 {
+	const RangeTblEntry *shard;
+
+	if (list_length(plan->rtable) != 2 || list_length(plan->appendRelations) != 1 ||
+		linitial_node(RangeTblEntry, plan->rtable)->relkind != RELKIND_PARTITIONED_TABLE)
+		return false;
+	shard = lsecond(plan->rtable);
+	return replicas_are_partial() && shard->relkind == RELKIND_RELATION &&
+		   nodedb_relid_is_distributed(shard->relid) &&
+		   replicas_group_is_remote(relation_entry(shard->relid)->group);
+}
+
+/* If the plan scans only the statement's table, return its conditions in *first and *second. */
+static bool find_scan_conditions(const PlannedStmt *statement, List **first, List **second)
+{
+	const Plan *plan = statement->planTree;
+
 	while (IsA(plan, ModifyTable) || IsA(plan, LockRows) || IsA(plan, Result) || IsA(plan, Limit))
 	{
 		if (plan->lefttree == NULL)
@@ -47,7 +64,7 @@ static bool find_scan_conditions(const Plan *plan, List **first, List **second)
 		*first = NIL;
 	else
 		return false;
-	return ((const Scan *) plan)->scanrelid == 1;
+	return ((const Scan *) plan)->scanrelid == (scans_one_remote_shard(statement) ? 2 : 1);
 }
 
 static Node *strip_relabel(Node *node)
@@ -119,8 +136,7 @@ static bool key_values(const QueryDesc *query, const KeyIndex *key, Datum *value
 	List *first;
 	List *second;
 
-	if (key == NULL || key->evaluated ||
-		!find_scan_conditions(query->plannedstmt->planTree, &first, &second))
+	if (key == NULL || key->evaluated || !find_scan_conditions(query->plannedstmt, &first, &second))
 		return false;
 	for (int i = 0; i < key->n_columns; i++)
 	{
@@ -158,7 +174,8 @@ bool row_key(const QueryDesc *query, Oid relid, StringInfo image)
 
 static bool blocking_row_mark(const PlannedStmt *plan, LockTupleMode *mode)
 {
-	const PlanRowMark *mark = list_length(plan->rowMarks) == 1 ? linitial(plan->rowMarks) : NULL;
+	const PlanRowMark *mark =
+		list_length(plan->rowMarks) == list_length(plan->rtable) ? llast(plan->rowMarks) : NULL;
 
 	if (mark == NULL || mark->waitPolicy != LockWaitBlock || mark->strength == LCS_NONE)
 		return false;
@@ -168,7 +185,8 @@ static bool blocking_row_mark(const PlannedStmt *plan, LockTupleMode *mode)
 
 Oid row_locked_table(const PlannedStmt *plan, LockTupleMode *mode)
 {
-	const RangeTblEntry *rte = list_length(plan->rtable) == 1 ? linitial(plan->rtable) : NULL;
+	const RangeTblEntry *rte =
+		list_length(plan->rtable) == 1 || scans_one_remote_shard(plan) ? llast(plan->rtable) : NULL;
 
 	if (rte == NULL || rte->relkind != RELKIND_RELATION || plan->subplans != NIL)
 		return InvalidOid;

@@ -14,6 +14,7 @@
 #include "holders.h"
 #include "state/worker/database_workers.h"
 #include "scale/remote/remote.h"
+#include "scale/remote/row_cache.h"
 #include "state/replica/replicas.h"
 #include "state/replica/routes.h"
 #include "shmem.h"
@@ -59,6 +60,7 @@ static struct
 {
 	TimestampTz began;
 	Counter counters[COUNTERS];
+	bool has_many; /* so it is likely to take many in the other shards too */
 } statement;
 
 /* The requests that one transaction has sent to the leaders. */
@@ -171,6 +173,7 @@ static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 	if (replicas_group_is_remote(group))
 	{
 		remote_require(group, index);
+		row_cache_note_lock_index(group, index);
 		return true;
 	}
 	if (nodedb_watermark(group) >= index)
@@ -195,14 +198,28 @@ static uint32 count_up(Counter *counters, const LockSpec *spec)
 	return ++counter->count;
 }
 
-static bool is_batch(const LockSpec *spec)
+static void follow_statement(void)
 {
 	if (statement.began != GetCurrentStatementStartTimestamp())
 	{
 		memset(&statement, 0, sizeof(statement));
 		statement.began = GetCurrentStatementStartTimestamp();
 	}
-	return count_up(statement.counters, spec) > BATCH_FROM;
+}
+
+void lock_acquire_expect_many(void)
+{
+	follow_statement();
+	statement.has_many = true;
+}
+
+static bool is_batch(const LockWanted *wanted)
+{
+	follow_statement();
+	if (count_up(statement.counters, &wanted->spec) <= BATCH_FROM)
+		return statement.has_many && replicas_group_is_remote(wanted->group);
+	statement.has_many = true;
+	return true;
 }
 
 /*
@@ -254,7 +271,7 @@ static bool is_known_busy(const LockSpec *spec)
 /* Returns the lock's number, or 0 if it is refused. */
 static uint32 take_lock(const LockWanted *wanted, uint64 *index)
 {
-	bool batch = is_batch(&wanted->spec);
+	bool batch = is_batch(wanted);
 	uint32 number = (wanted->spec.flags & LOCKS_ALL_ROWS) == 0
 						? lock_owner_take_granted(wanted->group, &wanted->spec, index)
 						: 0;

@@ -28,6 +28,8 @@ extern bool lock_acquire(const LockWanted *wanted, uint32 *number);
 extern uint32 lock_acquire_begin(const LockWanted *wanted);
 /* Completes it like lock_acquire(). No other lock may have been asked for since. */
 extern void lock_acquire_finish(const LockWanted *wanted, uint32 *number);
+/* For the rest of the client's statement, each request for a remote lock asks for a table grant. */
+extern void lock_acquire_expect_many(void);
 /* Before the proposal, for nodedb.row_locks = off. Raises 40001 if another node has a lock. */
 extern void lock_acquire_deferred(void);
 /* At the end of the transaction. */

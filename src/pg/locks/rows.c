@@ -24,6 +24,7 @@
 #include "capture/writeset_internal.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
+#include "scale/remote/write_queue.h"
 #include "state/replica/row_storage.h"
 
 #include "access/heapam.h"
@@ -257,7 +258,7 @@ static bool is_provisional_row(const LockSpec *spec)
 		   provisional.row.key == spec->key && provisional.row.mode == spec->mode;
 }
 
-static bool lock_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
+static bool acquire_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
 {
 	LockWanted wanted = {.rel = call->rel,
 						 .group = call->entry->group,
@@ -279,6 +280,15 @@ static bool lock_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWai
 	if (provisional.row_requested)
 		lock_acquire_finish(&wanted, &provisional.row_number);
 	provisional.row_requested = false;
+	return true;
+}
+
+static bool lock_row(RowCall *call, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
+{
+	if (!acquire_row(call, tid, mode, policy))
+		return false;
+	if (lock_owner_policy() == LOCK_POLICY_WAIT)
+		write_queue_note_cluster_lock(call->rel, tid, mode);
 	return true;
 }
 

@@ -6,4 +6,5 @@
 int apply_bug;
 int apply_failing_insertion;
 int read_bug;
+int remote_bug;
 int skipped_locks_percent;

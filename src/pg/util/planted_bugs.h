@@ -27,9 +27,24 @@ typedef enum ReadBug
 	READ_BUG_NO_EXPIRY
 } ReadBug;
 
+typedef enum RemoteBug
+{
+	REMOTE_BUG_NONE,
+	REMOTE_BUG_LOCK_INDEX_IGNORED, /* a row counts as settled although its lock is newer */
+	REMOTE_BUG_REPLACED_ROW_LIVE,  /* the row cache misses an update or a deletion */
+	REMOTE_BUG_QUEUE_IN_SAVEPOINT, /* queued changes are made inside a later savepoint */
+	REMOTE_BUG_CHANGED_VALUE_KEPT, /* an update keeps a long value without comparing it */
+	REMOTE_BUG_PARENT_UNLOCKED,	   /* a foreign key's check does not lock a probed row */
+	REMOTE_BUG_STALE_PROBE		   /* a probe's result is used although it may be outdated */
+} RemoteBug;
+
 extern int apply_bug;				/* nodedb.debug_apply_bug */
 extern int apply_failing_insertion; /* nodedb.debug_fail_index_insertion */
 extern int read_bug;				/* nodedb.debug_read_bug */
+extern int remote_bug;				/* nodedb.debug_remote_bug */
 extern int skipped_locks_percent;	/* nodedb.debug_skip_locks */
+
+/* nodedb.debug_batch_rows; 0: no limit. It is harmless, so it also works in a release build. */
+extern int remote_batch_rows_max;
 
 #endif

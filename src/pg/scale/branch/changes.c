@@ -11,6 +11,7 @@
 #include "state/member/damage.h"
 #include "state/applier/index_aside.h"
 #include "locks/holders.h"
+#include "scale/remote/kept_values.h"
 #include "scale/remote/sent_values.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -24,6 +25,7 @@
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 
 /* The new rows of one request, and what is needed to index them. */
 typedef struct NewRows
@@ -37,6 +39,16 @@ typedef struct NewRows
 	EState *estate; /* NULL until the first row is indexed */
 	ResultRelInfo *target;
 } NewRows;
+
+static void use_settings(NewRows *rows, const char *path, int compression)
+{
+	/* An index without sent values is evaluated as in an applier (apply/apply_rights.c). */
+	rows->rights = rights_of_role(superuser() ? rows->rel->rd_rel->relowner : GetUserId(),
+								  path[0] != '\0' ? path : NULL);
+	if (compression != default_toast_compression)
+		setting_save("default_toast_compression",
+					 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz");
+}
 
 static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 {
@@ -59,12 +71,7 @@ static void get_new_rows(NewRows *rows, Relation rel, StringInfo request)
 		rows->slots[i] = ExecStoreVirtualTuple(slot);
 	}
 	row_codec_end(&codec);
-	/* An index without sent values is evaluated as in an applier (apply/apply_rights.c). */
-	rows->rights = rights_of_role(superuser() ? rel->rd_rel->relowner : GetUserId(),
-								  path[0] != '\0' ? path : NULL);
-	if (compression != default_toast_compression)
-		setting_save("default_toast_compression",
-					 compression == TOAST_LZ4_COMPRESSION ? "lz4" : "pglz");
+	use_settings(rows, path, compression);
 }
 
 /* The coordinator checks exclusion constraints with scans of its own. */
@@ -179,6 +186,7 @@ static void serve_update(Relation rel, CommandId command, StringInfo request, St
 	NewRows rows;
 
 	get_new_rows(&rows, rel, request);
+	kept_values_restore(request, rel, &tid, rows.slots[0]);
 	if (!is_outdated)
 		result = GetHeapamTableAmRoutine()->tuple_update(rel, &tid, rows.slots[0], command,
 														 InvalidSnapshot, crosscheck, wait,
@@ -221,7 +229,7 @@ static void serve_lock(Relation rel, CommandId command, StringInfo request, Stri
 	TM_Result result = TM_Updated;
 
 	/* KEY SHARE has allowed the updates that made the version outdated. */
-	if (is_outdated && mode == LockTupleKeyShare && branch_failover_key_is_intact(rel))
+	if (is_outdated && mode == LockTupleKeyShare && branch_failover_key_is_intact())
 		is_outdated = false;
 	if (policy != LockWaitBlock)
 		lock_holders_await_branches(rel, &tid, (uint8) mode);
@@ -241,6 +249,127 @@ static void serve_lock(Relation rel, CommandId command, StringInfo request, Stri
 	if (!TTS_EMPTY(slot))
 		storage_put_row(reply, rel, slot);
 	ExecDropSingleTupleTableSlot(slot);
+}
+
+/* ---- queued changes, whose success the coordinator has assumed (remote/write_queue.h) ---- */
+
+static void expect_success(Relation rel, bool has_succeeded)
+{
+	if (has_succeeded)
+		return;
+	branch_failover_note_conflict();
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access due to concurrent update"),
+					errdetail("Another transaction has changed a row of table \"%s\" that this "
+							  "transaction had locked.",
+							  RelationGetRelationName(rel)),
+					errhint("Retry the transaction.")));
+}
+
+/* It changes no unique value, so any duplicate is another transaction's violation. */
+static void replace_version(NewRows *rows, ItemPointer tid, CommandId command)
+{
+	TM_FailureData failure;
+	LockTupleMode mode;
+	TU_UpdateIndexes indexes;
+	TM_Result result = GetHeapamTableAmRoutine()->tuple_update(
+		rows->rel, tid, rows->slots[0], command, InvalidSnapshot, InvalidSnapshot, true, &failure,
+		&mode, &indexes);
+
+	expect_success(rows->rel, result == TM_Ok);
+	if (pg_changed_indexes(indexes))
+		(void) index_row(rows, 0, pg_changed_summaries(indexes));
+}
+
+static void update_queued(NewRows *rows, ItemPointer old_tid, CommandId command, StringInfo request,
+						  StringInfo reply)
+{
+	TupleTableSlot *slot = ExecClearTuple(rows->slots[0]);
+	uint32 number = pq_getmsgint(request, 4);
+	RowCodec codec = row_codec_begin(rows->rel);
+
+	if (rows->estate == NULL)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(slot->tts_mcxt);
+
+		index_aside_check_write(rows->rel);
+		open_indexes(rows);
+		MemoryContextSwitchTo(caller);
+	}
+	rows->sent[0] = sent_values_get(request);
+	row_codec_get(&codec, request, slot->tts_values, slot->tts_isnull);
+	row_codec_end(&codec);
+	kept_values_restore(request, rows->rel, old_tid, ExecStoreVirtualTuple(slot));
+	replace_version(rows, old_tid, command);
+	branch_failover_name_version(number, &slot->tts_tid);
+	branch_failover_note_version(slot, NIL);
+	branch_failover_put_tid(reply, slot->tts_tableOid, &slot->tts_tid);
+}
+
+static void lock_queued(NewRows *rows, ItemPointer tid, bool is_outdated, CommandId command,
+						StringInfo request)
+{
+	LockTupleMode mode = (LockTupleMode) pq_getmsgbyte(request);
+	uint8 flags = pq_getmsgbyte(request);
+	bool allows_updates = mode == LockTupleKeyShare;
+	TupleTableSlot *slot = ExecClearTuple(rows->slots[0]);
+	TM_FailureData failure;
+	TM_Result result;
+
+	expect_success(rows->rel,
+				   !is_outdated || (allows_updates && branch_failover_last_key_is_intact()));
+	result = GetHeapamTableAmRoutine()->tuple_lock(rows->rel, tid, InvalidSnapshot, slot, command,
+												   mode, LockWaitBlock, flags, &failure);
+	expect_success(rows->rel,
+				   result == TM_Ok && (!allows_updates || lock_chain_complete(rows->rel, slot)));
+}
+
+static void delete_queued(Relation rel, ItemPointer tid, CommandId command, bool moves)
+{
+	TM_FailureData failure;
+	TM_Result result = GetHeapamTableAmRoutine()->tuple_delete(
+		rel, tid, command, InvalidSnapshot, InvalidSnapshot, true, &failure, moves);
+
+	expect_success(rel, result == TM_Ok);
+}
+
+static void serve_queued_change(NewRows *rows, StringInfo request, StringInfo reply)
+{
+	StorageOp op = (StorageOp) pq_getmsgbyte(request);
+	CommandId command = command_id_here(pq_getmsgint(request, 4));
+	bool is_outdated;
+	ItemPointerData tid = branch_failover_get_tid(request, rows->rel, &is_outdated);
+
+	expect_success(rows->rel, !is_outdated || op == STORAGE_LOCK);
+	if (op == STORAGE_LOCK)
+		lock_queued(rows, &tid, is_outdated, command, request);
+	else if (op == STORAGE_DELETE)
+		delete_queued(rows->rel, &tid, command, pq_getmsgbyte(request));
+	else
+		update_queued(rows, &tid, command, request, reply);
+}
+
+/* The reply has the tuple IDs of the new versions. */
+static void serve_queued(Relation rel, StringInfo request, StringInfo reply)
+{
+	TupleTableSlot *slot = table_slot_create(rel, NULL);
+	List *sent = NIL;
+	NewRows rows = {.rel = rel, .slots = &slot, .sent = &sent, .count = 1};
+	MemoryContext row_context =
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb row", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller;
+
+	use_settings(&rows, "", pq_getmsgbyte(request));
+	caller = MemoryContextSwitchTo(row_context);
+	while (request->cursor < request->len)
+	{
+		CHECK_FOR_INTERRUPTS();
+		serve_queued_change(&rows, request, reply);
+		MemoryContextReset(row_context);
+	}
+	MemoryContextSwitchTo(caller);
+	ExecDropSingleTupleTableSlot(slot);
+	end_new_rows(&rows);
 }
 
 void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo reply)
@@ -266,6 +395,9 @@ void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo re
 			break;
 		case STORAGE_LOCK:
 			serve_lock(rel, command, request, reply);
+			break;
+		case STORAGE_QUEUED:
+			serve_queued(rel, request, reply);
 			break;
 		default:
 			elog(ERROR, "unknown storage request %d to a branch", op);

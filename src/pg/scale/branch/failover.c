@@ -49,11 +49,14 @@ typedef struct TidAlias
 	bool has_same_key; /* of an outdated version: in all columns that KEY SHARE protects */
 } TidAlias;
 
-/* The pointers are into TopTransactionContext, and NULL until a failover. */
+/* The pointers are into TopTransactionContext, and NULL until they are needed. */
 static struct
 {
 	uint8 *generations; /* by group */
 	HTAB *aliases;
+	bool last_has_same_key;
+	ItemPointerData *provisional; /* by number */
+	Size provisional_capacity;
 } current;
 
 /* Valid while a REDO_CHANGE is served. */
@@ -109,6 +112,30 @@ static void add_alias(Oid relid, const ItemPointerData *old, const ItemPointerDa
 	*(TidAlias *) hash_search(current.aliases, &alias.key, HASH_ENTER, NULL) = alias;
 }
 
+bool branch_failover_has_happened(void)
+{
+	return offset_shift() > 0;
+}
+
+void branch_failover_name_version(uint32 number, const ItemPointerData *tid)
+{
+	if (number >= current.provisional_capacity)
+	{
+		Size capacity = 2 * (Size) number + 16;
+		ItemPointerData *grown = MemoryContextAllocExtended(
+			TopTransactionContext, capacity * sizeof(*tid), MCXT_ALLOC_HUGE | MCXT_ALLOC_ZERO);
+
+		if (current.provisional != NULL)
+		{
+			memcpy(grown, current.provisional, current.provisional_capacity * sizeof(*tid));
+			pfree(current.provisional);
+		}
+		current.provisional = grown;
+		current.provisional_capacity = capacity;
+	}
+	current.provisional[number] = *tid;
+}
+
 ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *is_outdated)
 {
 	ItemPointerData tid = protocol_get_tid(request);
@@ -117,9 +144,12 @@ ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *
 
 	if (is_outdated != NULL)
 		*is_outdated = false;
+	if (protocol_tid_is_provisional(&tid) &&
+		ItemPointerGetBlockNumber(&tid) < current.provisional_capacity)
+		return current.provisional[ItemPointerGetBlockNumber(&tid)];
 	if (shift == 0 || !ItemPointerIsValid(&tid))
 		return tid;
-	if (is_repeating())
+	if (is_repeating() && ItemPointerIsValid(&repeated.tid))
 		tid = repeated.tid;
 	if (tid.ip_posid > shift)
 	{
@@ -131,15 +161,18 @@ ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *
 		raise_lost("a row version was not found there");
 	if (is_outdated != NULL)
 		*is_outdated = alias->is_outdated;
+	current.last_has_same_key = alias->has_same_key;
 	return alias->other;
 }
 
-bool branch_failover_key_is_intact(Relation rel)
+bool branch_failover_key_is_intact(void)
 {
-	const TidAlias *alias =
-		is_repeating() ? find_alias(RelationGetRelid(rel), &repeated.tid, false) : NULL;
+	return is_repeating() && current.last_has_same_key;
+}
 
-	return alias != NULL && alias->has_same_key;
+bool branch_failover_last_key_is_intact(void)
+{
+	return current.last_has_same_key;
 }
 
 void branch_failover_put_tid(StringInfo reply, Oid relid, const ItemPointerData *tid)
@@ -329,10 +362,10 @@ static void repeat_change(Relation rel, StringInfo request)
 		adopt_row(rel, &repeated.tid, get_row(request, rel), true);
 	len = (int) (pq_getmsgint(request, 4) * sizeof(ItemPointerData));
 	repeated.versions = (StringInfoData){.data = (char *) pq_getmsgbytes(request, len), .len = len};
-	op = (StorageOp) request->data[request->cursor];
+	op = (StorageOp) (request->data[request->cursor] & STORAGE_OP_MASK);
 	initStringInfo(&reply);
 	storage_serve(request, &reply);
-	if (op != STORAGE_INSERT && op != STORAGE_CONFIRM && reply.len > 0 &&
+	if (op != STORAGE_INSERT && op != STORAGE_CONFIRM && op != STORAGE_QUEUED && reply.len > 0 &&
 		pq_getmsgbyte(&reply) != TM_Ok)
 		branch_failover_note_conflict();
 	check_toast_values(rel);

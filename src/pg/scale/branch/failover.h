@@ -26,7 +26,12 @@ extern void branch_failover_forget(void);
  */
 extern ItemPointerData branch_failover_get_tid(StringInfo request, Relation rel, bool *is_outdated);
 /* Whether this request repeats one on an outdated version, and no unique column has changed since. */
-extern bool branch_failover_key_is_intact(Relation rel);
+extern bool branch_failover_key_is_intact(void);
+/* The same for the tuple ID that was read last, in any request. */
+extern bool branch_failover_last_key_is_intact(void);
+extern bool branch_failover_has_happened(void);
+/* The provisional tuple ID with this number names the version from now on (remote/write_queue.h). */
+extern void branch_failover_name_version(uint32 number, const ItemPointerData *tid);
 extern void branch_failover_put_tid(StringInfo reply, Oid relid, const ItemPointerData *tid);
 /*
  * Call this for each version that a request creates, before its ID is sent. `conflicts` are the

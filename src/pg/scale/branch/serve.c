@@ -55,7 +55,9 @@ RemoteHeader branch_request;
 
 static MemoryContext request_context;
 static bool in_transaction;
-static StringInfo failure; /* invariant 3: the encoded error, in TopMemoryContext */
+static StringInfo failure;		/* invariant 3: the encoded error, in TopMemoryContext */
+static uint32 queued_run_count; /* how many runs of the request's queued changes have been made */
+static StringInfo queued_versions; /* their replies */
 static RemoteStatus status;
 static uint64 status_index;
 static uint64 default_index; /* group 1's watermark at the moment of the base */
@@ -147,6 +149,30 @@ typedef struct Exchange
 	StringInfo reply;
 } Exchange;
 
+/* Each run is served with the command and the role that queued it (remote/write_queue.h). */
+static void serve_queue(StringInfo request)
+{
+	RemoteHeader header = branch_request;
+	int len;
+
+	queued_versions = makeStringInfo();
+	PushActiveSnapshot(GetTransactionSnapshot());
+	while (status == REMOTE_OK && (len = (int) pq_getmsgint(request, 4)) != 0)
+	{
+		StringInfoData run = {.data = (char *) pq_getmsgbytes(request, len), .len = len};
+		Rights rights;
+
+		branch_request.command = pq_getmsgint(request, 4);
+		branch_request.role = pq_getmsgrawstring(request);
+		rights = rights_of_role(request_role(), NULL);
+		storage_serve(&run, queued_versions);
+		rights_back(&rights);
+		queued_run_count += status == REMOTE_OK;
+	}
+	PopActiveSnapshot();
+	branch_request = header;
+}
+
 static void run_handler(void *arg)
 {
 	const Exchange *exchange = arg;
@@ -156,6 +182,10 @@ static void run_handler(void *arg)
 
 	if (service >= REMOTE_SERVICES || handlers[service] == NULL)
 		elog(ERROR, "unknown request %d to a branch", service);
+	if (branch_request.has_queue)
+		serve_queue(exchange->request);
+	if (status != REMOTE_OK)
+		return;
 	if (runs_commands)
 		command_ids_before(branch_request.command);
 	rights = rights_of_role(request_role(), NULL);
@@ -247,6 +277,12 @@ static void send_reply(const StringInfoData *body)
 	pq_sendint64(&message, status_index);
 	pq_sendint32(&message, voided_honoured()); /* after the base (voided.h, invariant 3) */
 	pq_sendint64(&message, default_index);
+	if (branch_request.has_queue && status != REMOTE_ERROR)
+	{
+		pq_sendint32(&message, queued_run_count);
+		if (queued_run_count > 0)
+			appendBinaryStringInfo(&message, queued_versions->data, queued_versions->len);
+	}
 	appendBinaryStringInfo(&message, body->data, body->len);
 	HOLD_CANCEL_INTERRUPTS();
 	branch_send(message.data, message.len);
@@ -287,6 +323,7 @@ void branch_serve(StringInfo message)
 
 	status = failure != NULL ? REMOTE_ERROR : REMOTE_OK;
 	status_index = 0;
+	queued_run_count = 0;
 	protocol_get_header(message, &branch_request);
 	if (failure == NULL)
 		try_request(message, reply);

@@ -9,13 +9,18 @@
 #include "view.h"
 
 #include "session/read_internal.h"
+#include "shmem.h"
 
+#include "access/heapam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "storage/bufmgr.h"
 #include "utils/snapmgr.h"
+
+/* The coordinator may lock or change the rows of this request (remote/row_cache.h). */
+static bool reports_states;
 
 Snapshot storage_get_snapshot(StringInfo request)
 {
@@ -47,14 +52,46 @@ void storage_put_xid(StringInfo reply, TransactionId xid)
 	pq_sendint32(reply, xid);
 }
 
+/*
+ * The watermark is read first, so heap shows everything up to it. The transaction of an unfinished
+ * update may be committing at a lower index.
+ */
+static void put_state(StringInfo reply, HeapTuple version, Buffer buffer)
+{
+	uint64 index = nodedb_watermark(branch_request.group);
+	HeapTupleHeader header = version->t_data;
+	CommandId first_command = InvalidCommandId;
+	TM_Result state;
+
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	state = HeapTupleSatisfiesUpdate(version, InvalidCommandId, buffer);
+	if (state == TM_Ok ||
+		(state == TM_BeingModified && HEAP_XMAX_IS_LOCKED_ONLY(header->t_infomask)))
+		first_command = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(header))
+							? command_id_there(HeapTupleHeaderGetCmin(header)) + 1
+							: FirstCommandId;
+	LockBuffer(buffer, BUFFER_LOCK_UNLOCK);
+	pq_sendint32(reply, first_command);
+	pq_sendint64(reply, index);
+}
+
 void storage_put_version(StringInfo reply, TupleTableSlot *slot)
 {
-	HeapTupleHeader header = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+	HeapTuple version = ExecFetchSlotHeapTuple(slot, false, NULL);
+	HeapTupleHeader header = version->t_data;
+	Buffer buffer =
+		TTS_IS_BUFFERTUPLE(slot) ? ((BufferHeapTupleTableSlot *) slot)->buffer : InvalidBuffer;
+	int flags_at;
 
 	branch_failover_put_tid(reply, slot->tts_tableOid, &slot->tts_tid);
+	flags_at = reply->len;
 	storage_put_xid(reply, HeapTupleHeaderGetRawXmin(header));
 	storage_put_xid(reply, HeapTupleHeaderGetRawXmax(header));
 	pq_sendint32(reply, HeapTupleHeaderGetRawCommandId(header));
+	if (!reports_states || !BufferIsValid(buffer))
+		return;
+	reply->data[flags_at] |= XID_HAS_STATE;
+	put_state(reply, version, buffer);
 }
 
 void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot)
@@ -107,9 +144,27 @@ static void serve_fetch(StorageOp op, Relation rel, StringInfo request, StringIn
 	ExecDropSingleTupleTableSlot(slot);
 }
 
-static LOCKMODE table_lock_mode(StorageOp op)
+/* The reply may end early. After a failover, an unknown tuple ID would be an error. */
+static void serve_recheck(Relation rel, StringInfo request, StringInfo reply)
 {
-	if (op == STORAGE_LOCK)
+	while (request->cursor < request->len && !branch_failover_has_happened())
+	{
+		HeapTupleData version = {.t_self = protocol_get_tid(request)};
+		Buffer buffer;
+
+		if (!heap_fetch(rel, SnapshotAny, &version, &buffer, false))
+			return;
+		put_state(reply, &version, buffer);
+		ReleaseBuffer(buffer);
+	}
+}
+
+static LOCKMODE table_lock_mode(StorageOp op, int flags)
+{
+	if (flags & STORAGE_ROW_EXCLUSIVE)
+		return RowExclusiveLock;
+	if (op == STORAGE_LOCK ||
+		((flags & STORAGE_ROW_SHARE) && (op < STORAGE_INSERT || op > STORAGE_DELETE)))
 		return RowShareLock;
 	return op >= STORAGE_INSERT ? RowExclusiveLock : AccessShareLock;
 }
@@ -129,6 +184,9 @@ static void serve_table(StorageOp op, Relation rel, StringInfo request, StringIn
 		case STORAGE_FETCH_CHAIN:
 		case STORAGE_FIND_LATEST:
 			serve_fetch(op, rel, request, reply);
+			break;
+		case STORAGE_RECHECK:
+			serve_recheck(rel, request, reply);
 			break;
 		case STORAGE_SIZE:
 			(void) storage_get_snapshot(request); /* waits for the pages that it shows */
@@ -160,11 +218,13 @@ Relation storage_open_table(StringInfo request, LOCKMODE mode)
 
 void storage_serve(StringInfo request, StringInfo reply)
 {
-	StorageOp op = (StorageOp) pq_getmsgbyte(request);
-	Relation rel = storage_open_table(request, table_lock_mode(op));
+	int flags = pq_getmsgbyte(request);
+	StorageOp op = (StorageOp) (flags & STORAGE_OP_MASK);
+	Relation rel = storage_open_table(request, table_lock_mode(op, flags));
 
 	if (rel == NULL)
 		return;
+	reports_states = flags != (int) op;
 	serve_table(op, rel, request, reply);
 	table_close(rel, NoLock);
 }

@@ -5,6 +5,8 @@
  * rows, the branch keeps nothing, and the scan can move in both directions and be repeated here.
  * Otherwise the branch's scan is ahead of this one, and must skip that many rows when it turns.
  */
+#include "batch_size.h"
+#include "row_cache.h"
 #include "storage_internal.h"
 
 #include "lib/ilist.h"
@@ -130,10 +132,18 @@ static void clear_batch(Cursor *cursor, ScanDirection direction)
 	cursor->rewound = false;
 }
 
+/* A row can be changed without a request only while it is in the row cache. */
+static void limit_batch(Cursor *cursor, int rows, Size row_bytes)
+{
+	cursor->limit =
+		cursor->for_change ? remote_batch_rows(Min(rows, row_cache_batch_rows(row_bytes))) : rows;
+}
+
 static void take_batch(Cursor *cursor, StringInfo reply)
 {
 	RowCodec codec = row_codec_begin(cursor->rel);
 	int capacity = FIRST_BATCH_ROWS;
+	int start = reply->cursor;
 	BatchMark mark;
 
 	cursor->rows = MemoryContextAlloc(cursor->batch_context, capacity * sizeof(BatchRow));
@@ -151,7 +161,8 @@ static void take_batch(Cursor *cursor, StringInfo reply)
 	}
 	row_codec_end(&codec);
 	cursor->at_end = mark == BATCH_END;
-	cursor->limit = Min(cursor->limit * BATCH_GROWTH, BATCH_ROWS_MAX);
+	limit_batch(cursor, Min(cursor->limit * BATCH_GROWTH, BATCH_ROWS_MAX),
+				(reply->len - start) / Max(cursor->count, 1));
 	remote_count_rows(cursor->count);
 }
 
@@ -163,7 +174,7 @@ void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirec
 	cursor->started = true;
 	if (request == NULL)
 		return;
-	cursor->limit = FIRST_BATCH_ROWS;
+	limit_batch(cursor, FIRST_BATCH_ROWS, 0);
 	request_put_snapshot(request, snapshot);
 	pq_sendbyte(&request->bytes, ScanDirectionIsBackward(direction));
 	pq_sendint32(&request->bytes, cursor->limit);

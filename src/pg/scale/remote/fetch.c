@@ -3,10 +3,12 @@
  *
  * An UPDATE or DELETE asks for the row that its scan has just returned several times: for the
  * executor, for the cluster lock and for the write set. The values of a version never change, so the
- * last few versions are kept here.
+ * last few versions are kept here, whatever their size. Older ones may be in the row cache.
  *
- * Invariant: a kept version is used only for SnapshotAny, and only within one remote_tid_epoch().
+ * Invariant: a kept version is used only within one remote_tid_epoch(), and only for SnapshotAny, or
+ * for SnapshotSelf if it is the transaction's own and has not been replaced.
  */
+#include "row_cache.h"
 #include "storage_internal.h"
 
 #include "access/htup_details.h"
@@ -72,12 +74,27 @@ List *fetch_recent_rows(void)
 	return rows;
 }
 
-void fetch_note_replaced(Relation rel, ItemPointer tid)
+void fetch_note_replaced(Relation rel, ItemPointer tid, CommandId command)
 {
 	HeapTuple row = fetch_find_recent(rel, tid);
 
 	if (row != NULL)
 		HeapTupleHeaderSetXmax(row->t_data, GetCurrentTransactionId());
+	row_cache_note_replaced(rel, tid, command);
+}
+
+static HeapTuple find_known_row(Relation rel, ItemPointer tid, Snapshot snapshot)
+{
+	HeapTuple row;
+
+	if (snapshot->snapshot_type != SNAPSHOT_ANY &&
+		(snapshot->snapshot_type != SNAPSHOT_SELF || !row_cache_is_own_and_live(rel, tid)))
+		return NULL;
+	row = fetch_find_recent(rel, tid);
+	if (row != NULL || (row = row_cache_find(rel, tid)) == NULL)
+		return row;
+	fetch_remember(row);
+	return fetch_find_recent(rel, tid);
 }
 
 /* Returns a kept version, or NULL. STORAGE_FETCH_CHAIN follows HOT updates, as an index does. */
@@ -89,8 +106,7 @@ static HeapTuple ask_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot s
 
 	if (remote_is_empty())
 		return NULL;
-	if (op == STORAGE_FETCH && snapshot->snapshot_type == SNAPSHOT_ANY &&
-		(row = fetch_find_recent(rel, tid)) != NULL)
+	if (op == STORAGE_FETCH && (row = find_known_row(rel, tid, snapshot)) != NULL)
 		return row;
 	request_begin(&request, op, rel);
 	protocol_put_tid(&request.bytes, tid);

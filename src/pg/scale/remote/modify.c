@@ -3,12 +3,17 @@
  *
  * The branch calls heap with the same arguments, and heap's result comes back as it is. Each reply
  * about a new version lists the unique indexes in which it may have a duplicate (index_scan.c).
+ * A change whose result is known in advance is queued instead (write_queue.h).
  */
 #include "insert_batch.h"
+#include "kept_values.h"
+#include "row_cache.h"
 #include "sent_values.h"
 #include "storage_internal.h"
+#include "write_queue.h"
 
 #include "capture/writeset_internal.h"
+#include "state/member/cluster_version.h"
 #include "stop_event.h"
 #include "util/rights.h"
 
@@ -103,7 +108,9 @@ static void get_conflict(StringInfo reply, HeapTuple version, int row, List **li
 		namestrcpy(&conflict->indexes[conflict->index_count++], pq_getmsgrawstring(reply));
 }
 
-static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot, int row)
+/* The version is kept for AFTER triggers. */
+static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot, int row,
+							CommandId command)
 {
 	HeapTuple tuple;
 	bool is_copy;
@@ -113,6 +120,8 @@ static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot
 	slot->tts_tid = tuple->t_self;
 	slot->tts_tableOid = tuple->t_tableOid;
 	get_conflict(reply, tuple, row, &conflicts, TopMemoryContext);
+	if (rel->trigdesc != NULL)
+		row_cache_note_written(tuple, command);
 }
 
 static TM_Result get_result(StringInfo reply, TM_FailureData *failure)
@@ -157,7 +166,7 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	reply = request_send(&request, true);
 	for (int i = 0; i < count; i++)
 	{
-		get_new_version(reply, rel, slots[i], i);
+		get_new_version(reply, rel, slots[i], i, command);
 		tids[i] = slots[i]->tts_tid;
 	}
 	redo_record(&request, TM_Ok, NULL, tids, count);
@@ -222,10 +231,38 @@ static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 toke
 	pq_sendbyte(&request.bytes, succeeded);
 	(void) request_send(&request, true);
 	redo_record(&request, TM_Ok, &slot->tts_tid, NULL, 0);
+	/* Heap can reuse the tuple ID at once. */
+	if (!succeeded)
+		row_cache_forget();
 	request_end(&request);
 }
 
 /* ---- existing rows ---- */
+
+/* A join can return the same row to an UPDATE or a DELETE several times. */
+static bool is_self_modified(Relation rel, ItemPointer tid, CommandId command,
+							 TM_FailureData *failure)
+{
+	if (row_cache_replaced_by(rel, tid) != command)
+		return false;
+	*failure = (TM_FailureData){.ctid = *tid, .xmax = GetCurrentTransactionId(), .cmax = command};
+	return true;
+}
+
+static void put_updated_row(Request *request, ItemPointer tid, TupleTableSlot *slot,
+							StringInfo values)
+{
+	if (!cluster_runs_0_7())
+	{
+		put_new_rows(request, &slot, &values, 1);
+		return;
+	}
+	list_free_deep(conflicts);
+	conflicts = NIL;
+	begin_new_rows(request, 1);
+	sent_values_put(&request->bytes, values);
+	kept_values_put_row(&request->bytes, request->rel, slot, fetch_find_recent(request->rel, tid));
+}
 
 static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, CommandId command,
 						Snapshot snapshot, Snapshot crosscheck, bool wait, TM_FailureData *failure,
@@ -236,20 +273,32 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 	Request request;
 	StringInfo reply;
 	TM_Result result;
+	bool changes_indexes;
 
+	*mode = LockTupleNoKeyExclusive;
+	*update_indexes = (TU_UpdateIndexes) false;
+	if (is_self_modified(rel, tid, command, failure))
+		return TM_SelfModified;
+	if (crosscheck == InvalidSnapshot && wait &&
+		write_queue_update(rel, &old_tid, slot, command, values, &changes_indexes))
+	{
+		fetch_note_replaced(rel, &old_tid, command);
+		*update_indexes = (TU_UpdateIndexes) changes_indexes;
+		return TM_Ok;
+	}
 	begin_change(&request, STORAGE_UPDATE, rel, command);
 	protocol_put_tid(&request.bytes, tid);
 	request_put_snapshot(&request, crosscheck);
 	pq_sendbyte(&request.bytes, wait);
-	put_new_rows(&request, &slot, &values, 1);
+	put_updated_row(&request, tid, slot, values);
 	reply = request_send(&request, true);
 	result = get_result(reply, failure);
 	*mode = (LockTupleMode) pq_getmsgbyte(reply);
 	*update_indexes = (TU_UpdateIndexes) pq_getmsgbyte(reply);
 	if (result == TM_Ok)
 	{
-		fetch_note_replaced(rel, tid);
-		get_new_version(reply, rel, slot, 0);
+		fetch_note_replaced(rel, tid, command);
+		get_new_version(reply, rel, slot, 0, command);
 	}
 	redo_record(&request, result, &old_tid, &slot->tts_tid, 1);
 	request_end(&request);
@@ -263,6 +312,13 @@ static TM_Result delete (Relation rel, ItemPointer tid, CommandId command, Snaps
 	Request request;
 	TM_Result result;
 
+	if (is_self_modified(rel, tid, command, failure))
+		return TM_SelfModified;
+	if (crosscheck == InvalidSnapshot && wait && write_queue_delete(rel, tid, command, moves))
+	{
+		fetch_note_replaced(rel, tid, command);
+		return TM_Ok;
+	}
 	begin_change(&request, STORAGE_DELETE, rel, command);
 	protocol_put_tid(&request.bytes, tid);
 	request_put_snapshot(&request, crosscheck);
@@ -270,7 +326,7 @@ static TM_Result delete (Relation rel, ItemPointer tid, CommandId command, Snaps
 	pq_sendbyte(&request.bytes, moves);
 	result = get_result(request_send(&request, true), failure);
 	if (result == TM_Ok)
-		fetch_note_replaced(rel, tid);
+		fetch_note_replaced(rel, tid, command);
 	redo_record(&request, result, tid, NULL, 0);
 	request_end(&request);
 	return result;
@@ -284,6 +340,14 @@ static TM_Result lock(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTab
 	StringInfo reply;
 	TM_Result result;
 
+	if ((!remote_shows_tids() && row_cache_is_locked(rel, tid, mode, command)) ||
+		(policy == LockWaitBlock && write_queue_lock(rel, tid, command, mode, flags)))
+	{
+		failure->traversed = false;
+		row_cache_note_locked(rel, tid, mode);
+		remote_store_row(row_cache_find(rel, tid), slot);
+		return TM_Ok;
+	}
 	begin_change(&request, STORAGE_LOCK, rel, command);
 	protocol_put_tid(&request.bytes, tid);
 	pq_sendbyte(&request.bytes, mode);
@@ -299,6 +363,8 @@ static TM_Result lock(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTab
 		fetch_remember(row);
 		remote_store_row(row, slot);
 	}
+	if (result == TM_Ok)
+		row_cache_note_locked(rel, tid, mode);
 	redo_record(&request, result, tid, NULL, 0);
 	request_end(&request);
 	return result;

@@ -25,4 +25,16 @@ extern void remote_unpin(PlacePin *pin, int cursor);
 /* Changes whenever tuple IDs that were read earlier may have come to mean other rows. */
 extern uint64 remote_tid_epoch(void);
 
+/* ---- for write_queue.c ---- */
+
+/* Choose the group's place, and treat it as holding changes. */
+extern void remote_keep_place(NdGroupId group);
+/* Send the group's queued changes, if it has any, in a request of their own. */
+extern void remote_send_queue(NdGroupId group);
+extern bool remote_can_fail_over(NdGroupId group);
+/* Whether remote_show_tids() has been called in this transaction. */
+extern bool remote_shows_tids(void);
+/* As in RemoteHeader. */
+extern const char *remote_current_role(void);
+
 #endif

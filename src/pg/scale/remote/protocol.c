@@ -9,6 +9,7 @@
 #include "utils/lsyscache.h"
 
 #define SESSION_FOLLOWS 0x80 /* in the byte of the service */
+#define QUEUE_FOLLOWS 0x20
 
 /* The text fields of an error that a client can see. */
 static const size_t error_fields[] = {
@@ -37,7 +38,8 @@ void protocol_put_header(StringInfo out, const RemoteHeader *header)
 	pq_sendint32(out, header->level);
 	if (header->number == 0)
 		return;
-	pq_sendbyte(out, header->service | (header->session != NULL ? SESSION_FOLLOWS : 0));
+	pq_sendbyte(out, header->service | (header->session != NULL ? SESSION_FOLLOWS : 0) |
+						 (header->has_queue ? QUEUE_FOLLOWS : 0));
 	if (header->session != NULL)
 		protocol_put_string(out, header->session);
 	pq_sendint32(out, header->group);
@@ -65,7 +67,8 @@ void protocol_get_header(StringInfo in, RemoteHeader *header)
 	if (header->number == 0)
 		return;
 	service = pq_getmsgbyte(in);
-	header->service = (RemoteService) (service & ~SESSION_FOLLOWS);
+	header->service = (RemoteService) (service & ~(SESSION_FOLLOWS | QUEUE_FOLLOWS));
+	header->has_queue = (service & QUEUE_FOLLOWS) != 0;
 	if ((service & SESSION_FOLLOWS) != 0)
 		header->session = pq_getmsgrawstring(in);
 	header->group = pq_getmsgint(in, 4);

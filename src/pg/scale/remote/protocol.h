@@ -36,11 +36,13 @@ typedef struct RemoteHeader
 	const char *role;	 /* empty for a superuser */
 	const char *session; /* worker_session_describe(); NULL until all members run 0.7 */
 	List *closed;		 /* the numbers of the cursors that the coordinator has finished with */
+	bool has_queue;		 /* the group's queued changes follow (write_queue.h) */
 } RemoteHeader;
 
 /*
  * A reply is the request's number, a status, an index, the node's count of honored strikes
- * (voided.h), its watermark of group 1, and the bytes that the status describes.
+ * (voided.h), its watermark of group 1, and the bytes that the status describes. If the request
+ * had queued changes and there is no error, their confirmation comes before those bytes.
  */
 typedef enum RemoteStatus
 {
@@ -64,8 +66,30 @@ typedef enum StorageOp
 	STORAGE_CONFIRM = 8,
 	STORAGE_UPDATE = 9,
 	STORAGE_DELETE = 10,
-	STORAGE_LOCK = 11
+	STORAGE_LOCK = 11,
+	STORAGE_QUEUED = 12, /* from here on only if cluster_runs_0_7() */
+	STORAGE_RECHECK = 13
 } StorageOp;
+
+/*
+ * Flags in that byte, only if cluster_runs_0_7(): the coordinator's lock on the table. The branch
+ * takes it too, so that the changes that are queued later need not wait for it.
+ */
+#define STORAGE_ROW_SHARE 0x40
+#define STORAGE_ROW_EXCLUSIVE 0x80
+#define STORAGE_OP_MASK 0x3F
+
+/* Flags in the byte before a transaction ID. */
+#define XID_IS_OWN 1
+#define XID_HAS_STATE 2 /* in a version's xmin: the arguments of row_cache_note_read() come last */
+
+/* The block number of a provisional tuple ID counts the transaction's queued versions. */
+#define PROVISIONAL_OFFSET 0x7FF0
+
+static inline bool protocol_tid_is_provisional(const ItemPointerData *tid)
+{
+	return tid->ip_posid == PROVISIONAL_OFFSET;
+}
 
 /* What precedes each row of a batch, or ends the batch. */
 typedef enum BatchMark

@@ -5,6 +5,7 @@
 #include "redo.h"
 
 #include "storage_internal.h"
+#include "write_queue.h"
 
 #include "capture/writeset_internal.h"
 #include "state/member/cluster_version.h"
@@ -28,7 +29,7 @@ typedef struct Change
 	Oid relid;
 	RedoRequest request; /* as it was sent to the storage service */
 	ItemPointerData tid;
-	HeapTuple row; /* the version that `tid` names, or NULL if it was not at hand */
+	List *rows; /* the version that `tid` names, if it was at hand; without `tid`, those of a run */
 	int version_count;
 	ItemPointerData versions[FLEXIBLE_ARRAY_MEMBER];
 } Change;
@@ -69,41 +70,73 @@ static bool has_unrepeated_checks(Relation rel)
 	return info->exclusive || (info->identity != NULL && info->identity->deferrable);
 }
 
-void redo_record(Request *request, TM_Result result, ItemPointer tid,
-				 const ItemPointerData *versions, int count)
+/* Returns NULL if the change cannot be kept. */
+static Change *keep_change(NdGroupId group, Oid relid, const RedoRequest *request, const List *rows,
+						   const ItemPointerData *versions, int count)
 {
 	Size size = offsetof(Change, versions) + count * sizeof(ItemPointerData);
-	HeapTuple row = tid != NULL ? fetch_find_recent(request->rel, tid) : NULL;
-	Size bytes = size + request->bytes.len + (row != NULL ? row->t_len : 0);
+	Size bytes = size + request->bytes.len;
 	MemoryContext caller;
 	Change *change;
-	bool needs_old_base;
+	ListCell *cell;
 
-	request->is_unrecorded = result == TM_Ok;
-	if (result != TM_Ok || !redo_is_possible(request->group) ||
-		recorded.bytes + bytes > REDO_BYTES_MAX)
-		return;
-	needs_old_base = count > 0 && has_unrepeated_checks(request->rel);
+	foreach (cell, rows)
+		bytes += ((HeapTuple) lfirst(cell))->t_len;
+	if (!redo_is_possible(group) || recorded.bytes + bytes > REDO_BYTES_MAX)
+		return NULL;
 	caller = MemoryContextSwitchTo(TopTransactionContext);
-	if (needs_old_base)
-		recorded.needs_old_base = bms_add_member(recorded.needs_old_base, (int) request->group);
 	change = palloc0(size);
-	change->group = request->group;
-	change->relid = RelationGetRelid(request->rel);
-	change->request = (RedoRequest){.level = GetCurrentTransactionNestLevel(),
-									.command = GetCurrentCommandId(false),
-									.role = GetUserId(),
-									.bytes = {palloc(request->bytes.len), request->bytes.len}};
+	change->group = group;
+	change->relid = relid;
+	change->request = *request;
+	change->request.bytes = (StringInfoData){palloc(request->bytes.len), request->bytes.len};
 	memcpy(change->request.bytes.data, request->bytes.data, request->bytes.len);
-	if (tid != NULL)
-		change->tid = *tid;
-	change->row = heap_copytuple(row);
+	foreach (cell, rows)
+		change->rows = lappend(change->rows, heap_copytuple(lfirst(cell)));
 	for (; change->version_count < count; change->version_count++)
 		change->versions[change->version_count] = versions[change->version_count];
 	recorded.changes = lappend(recorded.changes, change);
 	recorded.bytes += bytes;
-	request->is_unrecorded = false;
 	MemoryContextSwitchTo(caller);
+	return change;
+}
+
+void redo_record(Request *request, TM_Result result, ItemPointer tid,
+				 const ItemPointerData *versions, int count)
+{
+	RedoRequest sent = {.level = GetCurrentTransactionNestLevel(),
+						.command = GetCurrentCommandId(false),
+						.role = GetUserId(),
+						.bytes = request->bytes};
+	HeapTuple row;
+	Change *change;
+
+	request->is_unrecorded = false;
+	if (result != TM_Ok)
+		return;
+	if (count > 0 && has_unrepeated_checks(request->rel))
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+		recorded.needs_old_base = bms_add_member(recorded.needs_old_base, (int) request->group);
+		MemoryContextSwitchTo(caller);
+	}
+	row = tid != NULL && !protocol_tid_is_provisional(tid) ? fetch_find_recent(request->rel, tid)
+														   : NULL;
+	change = keep_change(request->group, RelationGetRelid(request->rel), &sent,
+						 row != NULL ? list_make1(row) : NIL, versions, count);
+	if (change == NULL)
+		request->is_unrecorded = true;
+	else if (tid != NULL)
+		change->tid = *tid;
+}
+
+/* A table with unrepeated checks gets no queued versions. */
+void redo_record_run(NdGroupId group, Oid relid, const RedoRequest *request, const List *rows,
+					 const ItemPointerData *versions, int count)
+{
+	if (keep_change(group, relid, request, rows, versions, count) == NULL)
+		redo_give_up(group);
 }
 
 uint32 redo_first_level(NdGroupId group)
@@ -148,15 +181,16 @@ static void add_change(List **requests, const Change *change)
 	Relation rel = table_open(change->relid, AccessShareLock);
 	RedoRequest *request = add_request(requests, REDO_CHANGE);
 	StringInfo out = &request->bytes;
+	bool has_row = ItemPointerIsValid(&change->tid) && change->rows != NIL;
 
 	request->level = change->request.level;
 	request->command = change->request.command;
 	request->role = change->request.role;
 	protocol_put_table(out, rel);
 	protocol_put_tid(out, &change->tid);
-	pq_sendbyte(out, change->row != NULL);
-	if (change->row != NULL)
-		put_row(out, rel, change->row);
+	pq_sendbyte(out, has_row);
+	if (has_row)
+		put_row(out, rel, linitial(change->rows));
 	pq_sendint32(out, change->version_count);
 	for (int i = 0; i < change->version_count; i++)
 		protocol_put_tid(out, &change->versions[i]);
@@ -171,7 +205,7 @@ static void add_row(List **requests, NdGroupId group, HeapTuple row)
 	/* The transaction may have dropped a table of another group. */
 	if (rel == NULL)
 		return;
-	if (replicas_table_group(rel) == group)
+	if (replicas_table_group(rel) == group && !protocol_tid_is_provisional(&row->t_self))
 	{
 		StringInfo out = &add_request(requests, REDO_ROW)->bytes;
 
@@ -182,6 +216,14 @@ static void add_row(List **requests, NdGroupId group, HeapTuple row)
 	table_close(rel, AccessShareLock);
 }
 
+static void add_rows(List **requests, NdGroupId group, const List *rows)
+{
+	ListCell *cell;
+
+	foreach (cell, rows)
+		add_row(requests, group, lfirst(cell));
+}
+
 List *redo_requests(NdGroupId group, int generation)
 {
 	List *requests = NIL;
@@ -189,11 +231,18 @@ List *redo_requests(NdGroupId group, int generation)
 
 	pq_sendbyte(&add_request(&requests, REDO_BEGIN)->bytes, generation);
 	foreach (cell, recorded.changes)
-		if (((const Change *) lfirst(cell))->group == group)
-			add_change(&requests, lfirst(cell));
+	{
+		const Change *change = lfirst(cell);
+
+		if (change->group != group)
+			continue;
+		if (!ItemPointerIsValid(&change->tid))
+			add_rows(&requests, group, change->rows);
+		add_change(&requests, change);
+	}
+	add_rows(&requests, group, write_queue_rows(group));
 	/* The running statement may be about to change these. */
-	foreach (cell, list_concat(fetch_recent_rows(), cursor_rows_for_change(group)))
-		add_row(&requests, group, lfirst(cell));
+	add_rows(&requests, group, list_concat(fetch_recent_rows(), cursor_rows_for_change(group)));
 	return requests;
 }
 

@@ -48,6 +48,9 @@ typedef struct RedoRequest
 	StringInfoData bytes;
 } RedoRequest;
 
+/* Keep a run of queued changes, with the rows that it names and the versions that it has created. */
+extern void redo_record_run(NdGroupId group, Oid relid, const RedoRequest *request,
+							const List *rows, const ItemPointerData *versions, int count);
 /* The transaction has changed the group in a way that cannot be repeated. */
 extern void redo_give_up(NdGroupId group);
 extern bool redo_is_possible(NdGroupId group);

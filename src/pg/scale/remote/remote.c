@@ -18,9 +18,11 @@
 #include "places.h"
 #include "protocol.h"
 #include "redo.h"
+#include "row_cache.h"
 #include "statistics.h"
 #include "storage.h"
 #include "view.h"
+#include "write_queue.h"
 
 #include "capture/writeset.h"
 #include "state/member/health.h"
@@ -202,6 +204,11 @@ static const char *current_role(void)
 	return role_name(GetUserId());
 }
 
+const char *remote_current_role(void)
+{
+	return current_role();
+}
+
 static void send_request(Branch *branch, RemoteHeader *header, const StringInfoData *request)
 {
 	StringInfo message;
@@ -215,10 +222,14 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 	header->schema = schema_version_get();
 	header->lock_timeout_ms = LockTimeout;
 	header->deadlock_timeout_ms = DeadlockTimeout;
-	if (header->service != REMOTE_SERVICE_NONE && cluster_runs_0_7())
+	header->has_queue =
+		header->service != REMOTE_SERVICE_FAILOVER && write_queue_has(header->group);
+	if ((header->service != REMOTE_SERVICE_NONE || header->has_queue) && cluster_runs_0_7())
 		header->session = worker_session_describe(true);
 	header->closed = branch->closed;
 	protocol_put_header(message, header);
+	if (header->has_queue)
+		write_queue_put(message, header->group);
 	if (request != NULL)
 		appendBinaryStringInfo(message, request->data, request->len);
 	link_send(branch->link, message->data, message->len);
@@ -291,6 +302,8 @@ static StringInfo await_answer(Branch *branch, RemoteHeader *header, const Strin
 		branch->default_index = pq_getmsgint64(reply);
 		if (status == REMOTE_ERROR)
 			ThrowErrorData(protocol_get_error(reply));
+		if (header->has_queue)
+			write_queue_confirm(reply, header->group);
 		if (status != REMOTE_OLD_SCHEMA)
 			return status == REMOTE_OK ? reply : NULL;
 		wait_watermark(1, *base, nodedb_commit_timeout);
@@ -348,6 +361,17 @@ void remote_expect_changes(NdGroupId group)
 {
 	(void) remote_place(group);
 	place_of(group)->expects_changes = true;
+}
+
+void remote_keep_place(NdGroupId group)
+{
+	(void) remote_place(group);
+	place_of(group)->changed = true;
+}
+
+bool remote_shows_tids(void)
+{
+	return current.shows_tids;
 }
 
 void remote_spread_places(void)
@@ -605,6 +629,11 @@ static bool can_fail_over(NdGroupId group)
 		   !place->shows_tids && current.shared == NIL && redo_is_possible(group);
 }
 
+bool remote_can_fail_over(NdGroupId group)
+{
+	return can_fail_over(group);
+}
+
 /* A node is abandoned once at most, so that a long query is not restarted again and again. */
 static bool has_better_replica(NdGroupId group)
 {
@@ -661,6 +690,7 @@ static void fail_over(NdGroupId group, PlaceSearch *search)
 	}
 	place->branch = branch;
 	place->generation++;
+	row_cache_forget();
 	place->base_is_final |= !may_advance;
 	place->has_moved_changes |= first_level > 0;
 }
@@ -725,7 +755,10 @@ void remote_park_branches(void)
 		if (is_spare(lfirst(cell)))
 			spare_links = lappend(spare_links, ((Branch *) lfirst(cell))->link);
 	if (spare_links != NIL)
+	{
+		row_cache_forget();
 		link_park(spare_links);
+	}
 	list_free(spare_links);
 }
 
@@ -792,8 +825,9 @@ static RemoteHeader send_to_place(Place *place, NdGroupId group, RemoteService s
 
 	/* Without the shared requests, the branch must not get ahead of their savepoints. */
 	if (service == REMOTE_SERVICE_NONE)
-		header.level = place->branch->level;
-	if (service == REMOTE_SERVICE_NONE || replay_shared_requests(place->branch))
+		header.level = write_queue_has(group) ? (uint32) write_queue_level() : place->branch->level;
+	if ((service == REMOTE_SERVICE_NONE && !write_queue_has(group)) ||
+		replay_shared_requests(place->branch))
 		send_request(place->branch, &header, request);
 	return header;
 }
@@ -833,8 +867,8 @@ static StringInfo call_place(Place *place, NdGroupId group, RemoteService servic
 	return receive_from_place(place, &header, request);
 }
 
-StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoData *request,
-					   bool changes)
+static StringInfo call_group(NdGroupId group, RemoteService service, const StringInfoData *request,
+							 bool changes)
 {
 	PlaceSearch search = {0};
 
@@ -852,6 +886,33 @@ StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoD
 		}
 		leave_place(group, &search);
 	}
+}
+
+StringInfo remote_call(NdGroupId group, RemoteService service, const StringInfoData *request,
+					   bool changes)
+{
+	write_queue_before_request();
+	return call_group(group, service, request, changes);
+}
+
+void remote_send_queue(NdGroupId group)
+{
+	bool is_of_outer_level = write_queue_level() < GetCurrentTransactionNestLevel();
+
+	if (!write_queue_has(group))
+		return;
+	PG_TRY();
+	{
+		pfree(call_group(group, REMOTE_SERVICE_NONE, NULL, false)->data);
+	}
+	PG_CATCH();
+	{
+		/* The changes outlast this error, and it is unknown whether the branch has them. */
+		if (is_of_outer_level)
+			close_branch(place_of(group)->branch);
+		PG_RE_THROW();
+	}
+	PG_END_TRY();
 }
 
 /* Send the first request from `start` on that is meant for the branch. Returns its position. */
@@ -894,6 +955,9 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 {
 	Bitmapset *repeated = NULL; /* groups */
 
+	write_queue_before_request();
+	for (int i = 0; count > 1 && i < count; i++)
+		remote_send_queue(calls[i].group);
 	for (int i = 0; i < count; i++)
 		(void) remote_place(calls[i].group);
 	call_places(service, calls, count);
@@ -923,10 +987,13 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 
 void remote_call_all(RemoteService service, const StringInfoData *request)
 {
-	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-	SharedRequest *shared = palloc(sizeof(SharedRequest));
+	MemoryContext caller;
+	SharedRequest *shared;
 	ListCell *cell;
 
+	write_queue_send_all();
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	shared = palloc(sizeof(SharedRequest));
 	*shared = (SharedRequest){.service = service,
 							  .level = GetCurrentTransactionNestLevel(),
 							  .command = GetCurrentCommandId(false),
@@ -947,6 +1014,7 @@ uint64 remote_base(NdGroupId group)
 {
 	Place *place = place_of(group);
 
+	write_queue_send_all();
 	close_reclaimed_branches();
 	if (place->base_time == 0 ||
 		(place->branch != NULL && place->branch->was_reclaimed && !current.released))
@@ -985,6 +1053,7 @@ void remote_at_xact(XactEvent event)
 		return;
 	remote_release();
 	memset(&current, 0, sizeof(current));
+	write_queue_forget();
 	transaction_count++;
 	tid_epoch++;
 }
@@ -1025,6 +1094,7 @@ void remote_at_subxact(SubXactEvent event)
 	if (!aborted && event != SUBXACT_EVENT_COMMIT_SUB)
 		return;
 	tid_epoch += aborted;
+	write_queue_end_level((int) level, aborted);
 	end_shared_requests(level, aborted);
 	foreach (cell, current.branches)
 	{

@@ -3,9 +3,11 @@
  */
 #include "insert_batch.h"
 #include "redo.h"
+#include "row_cache.h"
 #include "storage_internal.h"
 #include "view.h"
 
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 #include "util/process_mode.h"
@@ -15,6 +17,7 @@
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "port/atomics.h"
+#include "storage/lmgr.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -71,9 +74,19 @@ void request_put_filter(Request *request, const StringInfoData *filter)
 		appendBinaryStringInfo(&request->bytes, filter->data, filter->len);
 }
 
+static int table_lock_flag(Relation rel)
+{
+	if (!cluster_runs_0_7())
+		return 0;
+	if (CheckRelationLockedByMe(rel, RowExclusiveLock, false))
+		return STORAGE_ROW_EXCLUSIVE;
+	return CheckRelationLockedByMe(rel, RowShareLock, false) ? STORAGE_ROW_SHARE : 0;
+}
+
 StringInfo request_send(Request *request, bool changes)
 {
 	request->is_unrecorded = request->bytes.data[0] >= STORAGE_INSERT;
+	request->bytes.data[0] = (char) (request->bytes.data[0] | table_lock_flag(request->rel));
 	return remote_call(request->group, REMOTE_SERVICE_STORAGE, &request->bytes, changes);
 }
 
@@ -93,7 +106,7 @@ void request_end(Request *request)
  */
 TransactionId reply_get_xid(StringInfo reply)
 {
-	bool own = pq_getmsgbyte(reply);
+	bool own = (pq_getmsgbyte(reply) & XID_IS_OWN) != 0;
 	TransactionId xid = pq_getmsgint(reply, 4);
 
 	if (own)
@@ -105,14 +118,22 @@ TransactionId reply_get_xid(StringInfo reply)
 void reply_get_version(StringInfo reply, Relation rel, HeapTuple tuple)
 {
 	HeapTupleHeader header = tuple->t_data;
+	bool has_state;
 
 	tuple->t_self = protocol_get_tid(reply);
 	tuple->t_tableOid = RelationGetRelid(rel);
 	header->t_ctid = tuple->t_self;
 	header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
+	has_state = (reply->data[reply->cursor] & XID_HAS_STATE) != 0;
 	HeapTupleHeaderSetXmin(header, reply_get_xid(reply));
 	HeapTupleHeaderSetXmax(header, reply_get_xid(reply));
 	header->t_choice.t_heap.t_field3.t_cid = pq_getmsgint(reply, 4);
+	if (has_state)
+	{
+		CommandId first_command = pq_getmsgint(reply, 4);
+
+		row_cache_note_read(tuple, first_command, pq_getmsgint64(reply));
+	}
 }
 
 HeapTuple reply_get_row(StringInfo reply, Relation rel, const RowCodec *codec,

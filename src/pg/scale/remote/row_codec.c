@@ -281,15 +281,21 @@ bool row_codec_preserves(Oid type, Datum value)
 void row_codec_put(const RowCodec *codec, StringInfo out, TupleTableSlot *row)
 {
 	slot_getallattrs(row);
+	row_codec_put_values(codec, out, row->tts_values, row->tts_isnull);
+}
+
+void row_codec_put_values(const RowCodec *codec, StringInfo out, const Datum *values,
+						  const bool *nulls)
+{
 	pq_sendint16(out, codec->format->count);
 	for (int i = 0; i < codec->format->count; i++)
 	{
 		const ColumnFormat *column = &codec->format->columns[i];
 
-		if (row->tts_isnull[column->position])
+		if (nulls[column->position])
 			pq_sendbyte(out, VALUE_NULL);
 		else
-			put_value(out, column, row->tts_values[column->position]);
+			put_value(out, column, values[column->position]);
 	}
 }
 

@@ -29,8 +29,10 @@ extern void row_codec_end(const RowCodec *codec);
 /* Raises 40001 because the other node has different columns. */
 pg_noreturn extern void row_codec_raise_mismatch(void);
 
-/* Both leave garbage in the current memory context. */
+/* These leave garbage in the current memory context. */
 extern void row_codec_put(const RowCodec *codec, StringInfo out, TupleTableSlot *row);
+extern void row_codec_put_values(const RowCodec *codec, StringInfo out, const Datum *values,
+								 const bool *nulls);
 /* Fills arrays with one element for each attribute. The values do not point into `in`. */
 extern void row_codec_get(const RowCodec *codec, StringInfo in, Datum *values, bool *nulls);
 

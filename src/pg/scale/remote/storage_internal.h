@@ -57,7 +57,7 @@ extern void fetch_remember(HeapTuple row);
 extern HeapTuple fetch_find_recent(Relation rel, ItemPointer tid);
 extern List *fetch_recent_rows(void);
 /* Record in a kept version that this transaction has updated or deleted it. */
-extern void fetch_note_replaced(Relation rel, ItemPointer tid);
+extern void fetch_note_replaced(Relation rel, ItemPointer tid, CommandId command);
 extern bool fetch_row(Relation rel, StorageOp op, ItemPointer tid, Snapshot snapshot,
 					  TupleTableSlot *slot);
 extern void fetch_install(TableAmRoutine *routine);

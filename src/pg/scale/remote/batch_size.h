@@ -1,0 +1,15 @@
+/*
+ * batch_size.h: lets tests make the batches of remote reads and writes tiny.
+ */
+#ifndef NODEDB_REMOTE_BATCH_SIZE_H
+#define NODEDB_REMOTE_BATCH_SIZE_H
+
+#include "util/planted_bugs.h"
+
+/* The number of rows of a batch that would normally have `rows`. */
+static inline int remote_batch_rows(int rows)
+{
+	return remote_batch_rows_max > 0 && remote_batch_rows_max < rows ? remote_batch_rows_max : rows;
+}
+
+#endif
