@@ -414,15 +414,27 @@ def a_stored_index_keeps_its_oid(c):
 def an_index_in_a_definition_keeps_its_oid(c):
     create(c, "named", "id int PRIMARY KEY, parent int REFERENCES named")
     index = "'named_pkey'::regclass"
-    for kind, definition in (("VIEW", f"AS SELECT pg_relation_size({index})"),
-                             ("TABLE", f"(i regclass DEFAULT {index})"),
-                             ("TABLE", f"(i regclass CHECK (i <> {index}))"),
-                             ("FUNCTION", f"() RETURNS regclass RETURN {index}")):
+    holders = (("VIEW", f"AS SELECT pg_relation_size({index})"),
+               ("VIEW", "AS SELECT '{named_pkey}'::regclass[]"),
+               ("TABLE", f"(i regclass DEFAULT {index})"),
+               ("TABLE", f"(i regclass CHECK (i <> {index}))"),
+               ("FUNCTION", f"() RETURNS regclass RETURN {index}"))
+    for kind, definition in holders:
         c.execute(1, f"CREATE {kind} holder {definition}")
         fails("0A000", c.execute, 2, "REINDEX TABLE CONCURRENTLY named")
         c.execute(1, f"DROP {kind} holder")
     c.execute(2, "REINDEX TABLE CONCURRENTLY named")
-    c.execute(1, "DROP TABLE named")
+    with c.connect(1) as writer, Session(c, 1) as rebuild:
+        writer.execute("BEGIN; INSERT INTO named VALUES (1)")
+        rebuild.start("REINDEX INDEX CONCURRENTLY named_pkey")
+        poll("the rebuild", lambda: c.value(1, "SELECT to_regclass('named_pkey_ccnew')"))
+        for node in 1, 2:
+            c.execute(node, "CREATE OR REPLACE VIEW harmless AS SELECT 'pg_class'::regclass")
+            for kind, definition in holders:
+                fails("55006", c.execute, node, f"CREATE {kind} holder {definition}")
+        c.execute(2, "CREATE TABLE holder AS SELECT " + index)
+        equal(rebuild.end(), "57014")
+    c.execute(1, "DROP TABLE holder, named")
 
 
 @test

@@ -173,6 +173,13 @@ report_demotion(int pid, uint64 ticket, const LockInstanceData *wanted)
 			 errhint("Please report this as a bug in nodedb.")));
 }
 
+/* REINDEX CONCURRENTLY keeps this lock to its end, which may take hours (ddl/index_references.h). */
+static bool
+is_lock_of_rebuild(const LOCKTAG *tag)
+{
+	return tag->locktag_type == LOCKTAG_OBJECT && tag->locktag_field2 == value_objects_index_lock().locktag_field2;
+}
+
 static void
 kick(int pid, int backend, const LockInstanceData *wanted, bool holds_write_lock)
 {
@@ -201,9 +208,7 @@ kick(int pid, int backend, const LockInstanceData *wanted, bool holds_write_lock
 	maintenance = maintenance_wait_for(proc, backend);
 	if (maintenance == MAINTENANCE_FOR_EVER)
 		return;
-	/* A concurrent rebuild keeps this lock to its end, which may take hours. */
-	if (maintenance >= 0 && wanted->locktag.locktag_type == LOCKTAG_OBJECT &&
-		wanted->locktag.locktag_field2 == value_objects_index_lock().locktag_field2)
+	if (maintenance >= 0 && is_lock_of_rebuild(&wanted->locktag))
 		maintenance = Min(maintenance, REBUILD_GRACE_MS);
 	if (maintenance >= 0)
 		grace = maintenance;
@@ -355,7 +360,7 @@ free_applier(int applier, bool prepares)
 			/* A parallel worker's transaction is its leader's. */
 			if (other != NULL && other->lockGroupLeader != NULL)
 				other = other->lockGroupLeader;
-			if (other == NULL || pg_backend(other) < 0 || (prepares && !is_at_chore(other)))
+			if (other == NULL || pg_backend(other) < 0 || (prepares && !is_at_chore(other) && !is_lock_of_rebuild(&wanted->locktag)))
 				continue;
 			kick(other->pid, pg_backend(other), wanted,
 				 holds && (l->locktag.locktag_type != LOCKTAG_RELATION || (l->holdMask & ~(LOCKBIT_ON(AccessShareLock) | LOCKBIT_ON(RowShareLock))) != 0));

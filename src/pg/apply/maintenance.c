@@ -90,7 +90,8 @@ pg_noreturn static void raise_stopped(Node *stmt)
 				   "This node cannot apply any changes while it waits for that lock."),
 		 errhint("Run the command when the table is not being written to, or increase "
 				 "nodedb.maintenance_wait in this session (-1 means no limit) if this node's "
-				 "clients can wait that long. REINDEX CONCURRENTLY rarely blocks changes.")));
+				 "clients can wait that long. REINDEX CONCURRENTLY is also canceled, at once, when "
+				 "another node stores the regclass of an index.")));
 }
 
 void maintenance_utility(UtilityCall *call)

@@ -12,6 +12,7 @@
 #include "definitions.h"
 
 #include "ddl_internal.h"
+#include "index_references.h"
 #include "preexisting.h"
 #include "reserve.h"
 #include "truncate.h"
@@ -443,6 +444,7 @@ static uint64 record_definitions(StringInfo out)
 	uint64 digest = 0;
 	int kept = 0;
 
+	index_references_check_definitions();
 	initStringInfo(&record);
 	appendStringInfoChar(&record, 'S');
 	put_number(&record, server_version(), sizeof(uint32));
@@ -512,6 +514,7 @@ DefinitionsDigest definitions_compare(const char *data, Size len)
 	bool prints_alike;
 	NdReader record;
 
+	index_references_check_definitions();
 	nd_reader_init(&record, data, len);
 	/* Even a minor release can print a definition differently. Then only the names are compared. */
 	prints_alike = nd_read_u32(&record) == server_version();

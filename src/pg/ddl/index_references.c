@@ -11,30 +11,80 @@
 #include "hooks.h"
 #include "state/member/databases.h"
 #include "state/replica/held_rows.h"
-#include "util/catalog_scan.h"
 
 #include "access/heapam.h"
 #include "access/relation.h"
 #include "access/xact.h"
-#include "catalog/dependency.h"
+#include "catalog/pg_attrdef.h"
+#include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
-#include "catalog/pg_depend.h"
+#include "catalog/pg_index.h"
+#include "catalog/pg_partitioned_table.h"
+#include "catalog/pg_policy.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_publication_rel.h"
+#include "catalog/pg_rewrite.h"
+#include "catalog/pg_statistic_ext.h"
+#include "catalog/pg_trigger.h"
+#include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
+
+#define CONSTANT_PREFIX "{CONST :consttype "
+
+/* The catalogs with a column of type pg_node_tree. */
+static const Oid expression_catalogs[] = {
+	AttrDefaultRelationId, RelationRelationId,	   ConstraintRelationId, IndexRelationId,
+	PartitionedRelationId, PolicyRelationId,	   ProcedureRelationId,	 PublicationRelRelationId,
+	RewriteRelationId,	   StatisticExtRelationId, TriggerRelationId,	 TypeRelationId};
 
 /* A large table is not scanned only because it has, for example, a regconfig. */
-static bool may_name_index(const FormData_pg_attribute *column)
+static bool may_name_index(Oid type)
 {
-	return !column->attisdropped && value_holds_oid_aliases(column->atttypid) &&
-		   (column->atttypid == REGCLASSOID ||
-			value_objects_catalog_of_type(column->atttypid) == NULL);
+	return value_holds_oid_aliases(type) &&
+		   (type == REGCLASSOID || value_objects_catalog_of_type(type) == NULL);
 }
 
-static List *list_named_indexes(Relation table, const FormData_pg_attribute *column)
+/* pg_depend omits the constants within arrays and rows. Names in a tree have their spaces escaped. */
+static List *list_indexes_in_tree(const char *tree)
+{
+	List *indexes = NIL;
+
+	for (const char *at = tree; (at = strstr(at, CONSTANT_PREFIX)) != NULL; at++)
+	{
+		Oid type = atooid(at + strlen(CONSTANT_PREFIX));
+		const Const *constant;
+
+		if (get_typtype(type) == TYPTYPE_PSEUDO || !may_name_index(type))
+			continue;
+		constant = stringToNode(at);
+		if (!constant->constisnull)
+			indexes = list_concat(
+				indexes, value_codec_encode(type, constant->constvalue, VALUE_FOR_PEER).index_oids);
+	}
+	return indexes;
+}
+
+static List *list_indexes_in_field(TupleTableSlot *row, const FormData_pg_attribute *column,
+								   bool only_own)
+{
+	TransactionId xmin = HeapTupleHeaderGetXmin(ExecFetchSlotHeapTuple(row, false, NULL)->t_data);
+	bool is_null;
+	Datum value = slot_getattr(row, column->attnum, &is_null);
+
+	if (is_null || (only_own && !TransactionIdIsCurrentTransactionId(xmin)))
+		return NIL;
+	if (column->atttypid == PG_NODE_TREEOID)
+		return list_indexes_in_tree(TextDatumGetCString(value));
+	return value_codec_encode(column->atttypid, value, VALUE_FOR_PEER).index_oids;
+}
+
+/* With `only_own`, it examines only the rows that this transaction has written. */
+static List *list_named_indexes(Relation table, const FormData_pg_attribute *column, bool only_own)
 {
 	MemoryContext row_context = AllocSetContextCreate(
 		CurrentMemoryContext, "nodedb index references", ALLOCSET_DEFAULT_SIZES);
@@ -47,10 +97,7 @@ static List *list_named_indexes(Relation table, const FormData_pg_attribute *col
 	while (heap_getnextslot(scan, ForwardScanDirection, row))
 	{
 		MemoryContext caller = MemoryContextSwitchTo(row_context);
-		bool is_null;
-		Datum value = slot_getattr(row, column->attnum, &is_null);
-		const List *named =
-			is_null ? NIL : value_codec_encode(column->atttypid, value, VALUE_FOR_PEER).index_oids;
+		const List *named = list_indexes_in_field(row, column, only_own);
 
 		MemoryContextSwitchTo(caller);
 		indexes = list_concat_unique_oid(indexes, named);
@@ -64,59 +111,59 @@ static List *list_named_indexes(Relation table, const FormData_pg_attribute *col
 	return indexes;
 }
 
-pg_noreturn static void refuse_rebuild(Oid index, const ObjectAddress *holder)
+static List *list_indexes_in_definitions(bool only_own)
 {
-	ereport(ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot reindex \"%s\" concurrently while %s refers to it", get_rel_name(index),
-					getObjectDescription(holder, false)),
-			 errdetail("The index would get a new OID, and the stored regclass would then differ "
-					   "between the nodes."),
-			 errhint("Store the index's name as text, or use REINDEX without CONCURRENTLY.")));
+	List *indexes = NIL;
+
+	for (int i = 0; i < lengthof(expression_catalogs); i++)
+	{
+		Relation catalog = relation_open(expression_catalogs[i], AccessShareLock);
+
+		for (int j = 0; j < RelationGetNumberOfAttributes(catalog); j++)
+		{
+			const FormData_pg_attribute *column = TupleDescAttr(RelationGetDescr(catalog), j);
+
+			if (column->atttypid == PG_NODE_TREEOID)
+				indexes = list_concat(indexes, list_named_indexes(catalog, column, only_own));
+		}
+		relation_close(catalog, AccessShareLock);
+	}
+	return indexes;
+}
+
+static void refuse_rebuilds(const ReindexStmt *stmt, const List *indexes, const char *holder)
+{
+	const ListCell *cell;
+
+	foreach (cell, indexes)
+		if (index_maintenance_includes(stmt, lfirst_oid(cell)))
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot reindex \"%s\" concurrently while %s refers to it",
+						get_rel_name(lfirst_oid(cell)), holder),
+				 errdetail(
+					 "The index would get a new OID, and the stored regclass would then differ "
+					 "between the nodes."),
+				 errhint("Store the index's name as text, or use REINDEX without CONCURRENTLY.")));
 }
 
 static void check_column(const ReindexStmt *stmt, Relation table,
 						 const FormData_pg_attribute *column)
 {
+	if (!column->attisdropped && may_name_index(column->atttypid))
+		refuse_rebuilds(stmt, list_named_indexes(table, column, false),
+						psprintf("a row of table \"%s\"", RelationGetRelationName(table)));
+}
+
+void index_references_check_definitions(void)
+{
+	LOCKTAG tag = value_objects_index_lock();
 	const ListCell *cell;
 
-	foreach (cell, may_name_index(column) ? list_named_indexes(table, column) : NIL)
-		if (index_maintenance_includes(stmt, lfirst_oid(cell)))
-			refuse_rebuild(
-				lfirst_oid(cell),
-				&(ObjectAddress){RelationRelationId, RelationGetRelid(table), column->attnum});
-}
-
-static bool is_foreign_key(Oid constraint)
-{
-	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
-
-	return row != NULL && ((Form_pg_constraint) GETSTRUCT(row))->contype == CONSTRAINT_FOREIGN;
-}
-
-/* A foreign key depends on an index too, but the command updates it. */
-static bool is_constant(const FormData_pg_depend *dependency)
-{
-	return dependency->deptype == DEPENDENCY_NORMAL &&
-		   dependency->refclassid == RelationRelationId && dependency->refobjsubid == 0 &&
-		   get_rel_relkind(dependency->refobjid) == RELKIND_INDEX &&
-		   (dependency->classid != ConstraintRelationId || !is_foreign_key(dependency->objid));
-}
-
-static void check_definitions(const ReindexStmt *stmt)
-{
-	SysScanDesc scan = catalog_scan_all(DependRelationId);
-	HeapTuple row;
-
-	while ((row = systable_getnext(scan)) != NULL)
-	{
-		const FormData_pg_depend *dependency = (Form_pg_depend) GETSTRUCT(row);
-		ObjectAddress object = {dependency->classid, dependency->objid, dependency->objsubid};
-
-		if (is_constant(dependency) && index_maintenance_includes(stmt, dependency->refobjid))
-			refuse_rebuild(dependency->refobjid, &object);
-	}
-	catalog_scan_end(scan);
+	if (LockAcquire(&tag, RowExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
+		foreach (cell, list_indexes_in_definitions(true))
+			value_objects_exclude_reindex(lfirst_oid(cell), false);
 }
 
 void index_references_lock(const ReindexStmt *stmt)
@@ -126,7 +173,7 @@ void index_references_lock(const ReindexStmt *stmt)
 
 	(void) LockAcquire(&tag, ShareLock, true, false);
 	AcceptInvalidationMessages();
-	check_definitions(stmt);
+	refuse_rebuilds(stmt, list_indexes_in_definitions(false), "a view or another definition");
 	foreach (cell, named_objects_reference_tables(false))
 	{
 		Relation table = try_relation_open(lfirst_oid(cell), AccessShareLock);
