@@ -685,7 +685,7 @@ def a_schema_change_does_not_block_its_own_mark(c):
 @test
 def a_reset_does_not_release_the_loop_of_another_job(c):
     prepare(c)
-    for start in SIZE, BATCH % (0, 1):
+    for start in SIZE, BATCH % (0, 1), "SELECT max(ctid) FROM paged":
         create_uneven_table(c)
         c.execute(1, start)
         c.execute(2, RESET)

@@ -446,12 +446,16 @@ static bool is_checked(void)
 static void watch_shown_tids(TidUse *use, const TidFlow *flow, QueryDesc *query)
 {
 	const PlannedStmt *plan = query->plannedstmt;
+	const ListCell *cell;
 
 	if (plan->hasReturning || plan->hasModifyingCTE)
 		add_written_tables(use, plan);
 	if (use->tables == NIL)
 		return;
 	tid_marks_set(use->tables);
+	/* A ctid can be a loop's bound, which must outlast a reset of the marks. */
+	foreach (cell, use->tables)
+		tid_pages_reported(lfirst_oid(cell), 0);
 	tid_seen_watch(query, use->roots, use->has_remote_table, flow->prints);
 }
 

@@ -270,7 +270,7 @@ static void check_counts(const Batch *batch, NdNodeId node, const SizeReport *re
 	if (covers_copy(batch, report))
 		return;
 	if (report->pages == 0)
-		refuse_batch(batch, psprintf("Earlier, a client used page ranges, the file or a size of 0 "
+		refuse_batch(batch, psprintf("Earlier, a client used ctids, the file or a size of 0 "
 									 "of another copy on node %u.",
 									 node));
 	refuse_batch(batch, psprintf("Earlier, a client read the table's size or pg_class.relpages "

@@ -24,7 +24,7 @@
  * 7. Only nodedb.check_page_ranges exempts a batch. A size that its own session or function has read
  *    proves nothing, because it may only serve to show progress. Nothing voids a count, because its
  *    loop may still be running.
- * 8. A batch counts as a size of 0, so that its loop cannot continue on another copy.
+ * 8. A batch, a shown ctid or a file's path counts as a size of 0, so it covers no other copy.
  */
 #ifndef NODEDB_SESSION_TID_PAGES_H
 #define NODEDB_SESSION_TID_PAGES_H
