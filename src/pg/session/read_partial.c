@@ -4,6 +4,7 @@
  * In READ COMMITTED, a query that reads
  * - only local groups waits as in any cluster (read.c);
  * - groups of one other node leaves the wait and the snapshot to the branch there;
+ * - those and reference tables does the same, if one fragment has all of its scans;
  * - on several nodes, or through a function that may read anything, takes a cluster snapshot.
  *
  * REPEATABLE READ and SERIALIZABLE take a cluster snapshot at their first query. A query that brings
@@ -18,15 +19,19 @@
  *    no row there. Otherwise a snapshot could show the deletion of a parent without the earlier
  *    deletion of its child, and a dump or VALIDATE CONSTRAINT would find an orphan. A check in a
  *    reference table is exempt, because the changes of that table have a part in every group.
+ * 4. No query reads this node's reference tables under a view of another node.
  */
 #include "read_partial.h"
 
+#include "commit_internal.h"
 #include "read_internal.h"
 #include "reference.h"
 
 #include "capture/parts.h"
 #include "capture/writeset.h"
+#include "placement.h"
 #include "scale/remote/remote.h"
+#include "scale/remote/view.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
@@ -43,6 +48,7 @@
 
 static ReadView *transaction_view; /* valid only in the transaction transaction_lxid */
 static LocalTransactionId transaction_lxid = InvalidLocalTransactionId;
+static bool references_were_refused; /* by a replica, in this session */
 
 ReadView *read_partial_transaction_view(void)
 {
@@ -94,6 +100,33 @@ static NdNodeId node_of(const Bitmapset *groups)
 	return node;
 }
 
+static NdNodeId node_of_query(const QueryDesc *query, const Bitmapset *groups)
+{
+	if (IsolationUsesXactSnapshot() || query->operation != CMD_SELECT || references_were_refused ||
+		bms_num_members(groups) != 2 || !bms_is_member(PLACEMENT_DEFAULT, groups) ||
+		!remote_view_plan_sends_references(query->plannedstmt))
+		return node_of(groups);
+	/* At every level, the branch shows the reference rows that the session has seen or locked here. */
+	remote_require(PLACEMENT_DEFAULT, commit_base(PLACEMENT_DEFAULT));
+	return node_of(bms_del_member(bms_copy(groups), PLACEMENT_DEFAULT));
+}
+
+void read_partial_before_local_references(Snapshot snapshot)
+{
+	const ReadView *view = read_view_of(snapshot);
+
+	if (view == NULL || view->node == 0)
+		return;
+	references_were_refused = true;
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+		 errmsg("could not serialize access because node %u could not run the query", view->node),
+		 errdetail("The query reads a reference table, and its snapshot covers only that node. "
+				   "This session's next snapshots will cover both nodes."),
+		 errhint("Retry the transaction.")));
+}
+
 static Bitmapset *groups_of_query(QueryDesc *query)
 {
 	ReadGroups groups;
@@ -113,7 +146,8 @@ static bool suffices(const ReadView *view, Bitmapset *groups, bool must_read)
 
 	if (view->all_groups || (bms_is_empty(groups) && !must_read))
 		return true;
-	if (must_read || !bms_is_subset(groups, view->groups))
+	if (must_read || !bms_is_subset(groups, view->groups) ||
+		(view->node != 0 && bms_is_member(PLACEMENT_DEFAULT, groups)))
 		return false;
 	/* A statement on local groups may have skipped its wait (read_change.c). */
 	return view->node != 0 || view->cluster != NULL || IsolationUsesXactSnapshot() ||
@@ -320,7 +354,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 		if (bms_is_empty(groups) && !must_read &&
 			(is_shared || query->plannedstmt->resultRelations == NIL))
 			return;
-		node = node_of(groups);
+		node = is_shared || must_read ? node_of(groups) : node_of_query(query, groups);
 		/* Its caller may use the snapshot again, without meaning this view. */
 		if (IsolationUsesXactSnapshot())
 			read_replace_snapshot(query, query->snapshot);

@@ -15,6 +15,8 @@
  * if `must_read` is set. This may wait and replace the snapshot.
  */
 extern void read_partial_before_query(QueryDesc *query, bool must_read);
+/* For RemoteViewSource (remote/view.h). */
+extern void read_partial_before_local_references(Snapshot snapshot);
 /* Before ON CONFLICT searches a table of this group. */
 extern void read_partial_before_upsert(NdGroupId group);
 /* Before COPY TO scans a locked table. A returned view needs read_view_let_go(). */

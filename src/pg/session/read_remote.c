@@ -13,6 +13,7 @@
 #include "read_partial.h"
 
 #include "locks/shown.h"
+#include "placement.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/view.h"
 #include "state/replica/replicas.h"
@@ -126,9 +127,10 @@ static void encode_snapshot(StringInfo request, NdGroupId group, Snapshot snapsh
 	encode_view(request, group, read_view_of(snapshot));
 }
 
+/* Every node has group 1. */
 static bool has_all_groups(NdNodeId node, const Bitmapset *groups)
 {
-	for (int group = -1; (group = bms_next_member(groups, group)) >= 0;)
+	for (int group = PLACEMENT_DEFAULT; (group = bms_next_member(groups, group)) >= 0;)
 	{
 		NdNodeId nodes[RAFT_MEMBERS_MAX];
 		uint32 count = replicas_ready_nodes((NdGroupId) group, nodes);
@@ -167,7 +169,10 @@ static bool can_use_node(NdGroupId group, NdNodeId node)
 
 void read_remote_init(void)
 {
-	remote_view_source = (RemoteViewSource){.encode = encode_snapshot, .can_use = can_use_node};
+	remote_view_source =
+		(RemoteViewSource){.encode = encode_snapshot,
+						   .can_use = can_use_node,
+						   .before_local_references = read_partial_before_local_references};
 	remote_blocks_others = lock_shown_blocks_others;
 }
 

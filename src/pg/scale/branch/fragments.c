@@ -16,7 +16,10 @@
 #include "request.h"
 #include "table_search.h"
 
+#include "placement.h"
 #include "state/member/cluster_version.h"
+#include "state/member/damage.h"
+#include "state/replica/replicas.h"
 #include "state/applier/index_aside.h"
 #include "scale/pushdown/plan_walk.h"
 #include "scale/pushdown/run.h"
@@ -113,17 +116,28 @@ static void localize_plan(Plan *plan, Localizer *localizer)
 
 	check_stack_depth();
 	(void) plan_walk_plan_node(plan, &localizer->visitor);
+	(void) localize_expression((Node *) plan->initPlan, localizer);
 	foreach (cell, plan_walk_children(plan))
 		localize_plan(*(Plan **) lfirst(cell), localizer);
 }
 
-Plan *fragments_read_plan(StringInfo request, List *tables, const FragmentObjects *objects)
+/* Returns the plan, followed by its subplans. */
+static List *read_plans(StringInfo request, List *tables, const FragmentObjects *objects)
 {
 	Localizer localizer = {{localize_object, localize_field}, tables, *objects};
-	Plan *plan = stringToNode(pq_getmsgrawstring(request));
+	Node *node = stringToNode(pq_getmsgrawstring(request));
+	List *plans = IsA(node, List) ? (List *) node : list_make1(node);
+	ListCell *cell;
 
-	localize_plan(plan, &localizer);
-	return plan;
+	foreach (cell, plans)
+		if (lfirst(cell) != NULL)
+			localize_plan(lfirst(cell), &localizer);
+	return plans;
+}
+
+Plan *fragments_read_plan(StringInfo request, List *tables, const FragmentObjects *objects)
+{
+	return linitial(read_plans(request, tables, objects));
 }
 
 /* ---- starting ---- */
@@ -155,9 +169,15 @@ static List *build_range_table(const List *tables)
 static PlannedStmt *read_statement(StringInfo request, List *tables, const FragmentObjects *objects)
 {
 	PlannedStmt *statement = makeNode(PlannedStmt);
+	List *plans = read_plans(request, tables, objects);
 
 	statement->commandType = CMD_SELECT;
-	statement->planTree = fragments_read_plan(request, tables, objects);
+	statement->planTree = linitial(plans);
+	statement->subplans = list_copy_tail(plans, 1);
+	/* Without this, an uncorrelated subplan would not keep its rows. */
+	for (int id = 1; id < list_length(plans); id++)
+		if (list_nth(plans, id) != NULL && ExecMaterializesOutput(nodeTag(list_nth(plans, id))))
+			statement->rewindPlanIDs = bms_add_member(statement->rewindPlanIDs, id);
 	statement->rtable = build_range_table(tables);
 	pg_plan_keeps_all_relations(statement);
 	for (uint32 count = pq_getmsgint(request, 4); count > 0; count--)
@@ -205,15 +225,38 @@ static void start_executor(QueryDesc *query)
 	PopActiveSnapshot();
 }
 
+/* Returns InvalidSnapshot if this node cannot show the reference tables among `tables`. */
+static Snapshot get_snapshot(StringInfo request, const List *tables)
+{
+	bool has_references = false;
+	bool has_damage = false;
+	Snapshot snapshot;
+	ListCell *cell;
+
+	foreach (cell, tables)
+	{
+		const FragmentTable *table = lfirst(cell);
+
+		if (replicas_table_group(table->rel) != PLACEMENT_DEFAULT)
+			continue;
+		has_references = true;
+		has_damage |= damage_is_listed(table->relid);
+	}
+	snapshot = storage_get_snapshot_of(request, has_references);
+	return has_damage ? InvalidSnapshot : snapshot;
+}
+
 /* Returns NULL, or why this node cannot run the fragment. */
 static const char *start_fragment(OpenFragment *fragment, List *tables, StringInfo request)
 {
 	FragmentObjects objects = {0};
-	Snapshot snapshot = storage_get_snapshot(request);
+	Snapshot snapshot = get_snapshot(request, tables);
 	const char *obstacle;
 	PlannedStmt *statement;
 	int instrument;
 
+	if (snapshot == InvalidSnapshot)
+		return "It cannot read the reference tables.";
 	if (pq_getmsgint(request, 4) != PG_VERSION_NUM)
 		return "It runs PostgreSQL " PG_VERSION ".";
 	obstacle = message_get_objects(request, tables, &objects);

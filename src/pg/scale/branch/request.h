@@ -43,6 +43,8 @@ extern void storage_serve_table_locks(StringInfo request, StringInfo reply);
 extern Relation storage_open_table(StringInfo request, LOCKMODE mode);
 /* A copy in the current memory context, or InvalidSnapshot. */
 extern Snapshot storage_get_snapshot(StringInfo request);
+/* The same for a fragment, as in branch_view_decode(). */
+extern Snapshot storage_get_snapshot_of(StringInfo request, bool with_references);
 extern void storage_put_xid(StringInfo reply, TransactionId xid);
 extern void storage_put_version(StringInfo reply, TupleTableSlot *slot);
 extern void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot);

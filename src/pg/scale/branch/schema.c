@@ -90,7 +90,7 @@ static void catch_up(StringInfo request)
 {
 	NdGroupId group = (NdGroupId) pq_getmsgint(request, 4);
 
-	(void) branch_view_decode(request, group);
+	(void) branch_view_decode(request, group, false);
 }
 
 /* The same for every group that this node stores, whether or not the branch is its place. */

@@ -111,14 +111,21 @@ static void follow_savepoints(int kept, int level)
 
 /* ---- requests ---- */
 
+/* A fragment with a damaged reference table is refused instead, and its coordinator reads that. */
+static bool is_damaged(Relation rel)
+{
+	return damage_is_listed(RelationGetRelid(rel)) &&
+		   (branch_request.service != REMOTE_SERVICE_FRAGMENT ||
+			replicas_table_group(rel) != PLACEMENT_DEFAULT);
+}
+
 bool branch_can_serve(Relation rel)
 {
 	status_index = schema_version_is_behind(&branch_request.schema);
 	if (status_index != 0)
 		status = REMOTE_OLD_SCHEMA;
 	else if (rel != NULL &&
-			 (replicas_table_is_remote(rel) || damage_is_listed(RelationGetRelid(rel)) ||
-			  damage_tables_are_discarded()))
+			 (replicas_table_is_remote(rel) || is_damaged(rel) || damage_tables_are_discarded()))
 		status = REMOTE_NOT_HERE;
 	return status == REMOTE_OK;
 }

@@ -24,6 +24,11 @@ static bool reports_states;
 
 Snapshot storage_get_snapshot(StringInfo request)
 {
+	return storage_get_snapshot_of(request, false);
+}
+
+Snapshot storage_get_snapshot_of(StringInfo request, bool with_references)
+{
 	Snapshot snapshot;
 	Snapshot view = NULL;
 	SnapshotType type;
@@ -34,7 +39,9 @@ Snapshot storage_get_snapshot(StringInfo request)
 	type = (SnapshotType) pq_getmsgbyte(request);
 	command = pq_getmsgint(request, 4);
 	if (pq_getmsgbyte(request))
-		view = branch_view_decode(request, branch_request.group);
+		view = branch_view_decode(request, branch_request.group, with_references);
+	if (with_references && view == NULL)
+		return InvalidSnapshot;
 	if (type == SNAPSHOT_MVCC && view != NULL)
 	{
 		snapshot = read_snapshot_copy(view, CurrentMemoryContext);

@@ -13,6 +13,7 @@
  */
 #include "scale/branch/view.h"
 
+#include "placement.h"
 #include "scale/remote/view.h"
 #include "state/replica/replicas.h"
 #include "session/read_internal.h"
@@ -189,7 +190,7 @@ static StringInfoData read_section(StringInfo request)
 }
 
 static KeptSnapshot *materialize(StringInfo request, const Bitmapset *groups, KeptSnapshot *made,
-								 int timeout_ms)
+								 int timeout_ms, bool may_fail)
 {
 	StringInfoData bytes = read_section(request);
 	StringInfoData loan = read_section(request);
@@ -203,6 +204,11 @@ static KeptSnapshot *materialize(StringInfo request, const Bitmapset *groups, Ke
 		return add_kept(made);
 	result = cluster_snapshot_materialize(made->cluster, groups, timeout_ms, &made->snapshot,
 										  &made->groups);
+	if (result != MATERIALIZE_OK && may_fail)
+	{
+		cluster_snapshot_release(made->cluster);
+		return NULL;
+	}
 	if (result != MATERIALIZE_OK)
 		cluster_snapshot_raise(result, (NdGroupId) bms_next_member(groups, -1));
 	return add_kept(made);
@@ -218,7 +224,8 @@ static void raise_lost_snapshot(int group)
 			 errhint("Retry the transaction.")));
 }
 
-static KeptSnapshot decode_view(StringInfo request, const Bitmapset *groups)
+/* With `may_fail`, the result has no snapshot if this node cannot show all the groups. */
+static KeptSnapshot decode_view(StringInfo request, const Bitmapset *groups, bool may_fail)
 {
 	KeptSnapshot made = {.change_count = replicas_change_count()};
 	KeptSnapshot *kept;
@@ -231,11 +238,13 @@ static KeptSnapshot decode_view(StringInfo request, const Bitmapset *groups)
 	made.view_id = pq_getmsgint(request, 4);
 	timeout_ms = (int) pq_getmsgint(request, 4);
 	if (kind == VIEW_CLUSTER)
-		kept = materialize(request, groups, &made, timeout_ms);
+		kept = materialize(request, groups, &made, timeout_ms, may_fail);
 	else if (kind == VIEW_EXISTING)
 		kept = find_kept(made.view_id, groups);
 	else
 		kept = take_snapshot(request, &made, timeout_ms);
+	if (may_fail && kind != VIEW_EXISTING && (kept == NULL || !bms_is_subset(groups, kept->groups)))
+		return (KeptSnapshot){0};
 	if (kept == NULL)
 		raise_lost_snapshot(bms_next_member(groups, -1));
 	while ((group = bms_next_member(groups, group)) >= 0)
@@ -245,19 +254,22 @@ static KeptSnapshot decode_view(StringInfo request, const Bitmapset *groups)
 	return *kept;
 }
 
-Snapshot branch_view_decode(StringInfo request, NdGroupId group)
+Snapshot branch_view_decode(StringInfo request, NdGroupId group, bool with_references)
 {
-	Bitmapset *one = bms_make_singleton((int) group);
-	Snapshot snapshot = decode_view(request, one).snapshot;
+	Bitmapset *groups = bms_make_singleton((int) group);
+	Snapshot snapshot;
 
-	bms_free(one);
+	if (with_references)
+		groups = bms_add_member(groups, PLACEMENT_DEFAULT);
+	snapshot = decode_view(request, groups, with_references).snapshot;
+	bms_free(groups);
 	return snapshot;
 }
 
 void branch_view_serve(StringInfo request, StringInfo reply)
 {
 	Bitmapset *groups = remote_view_receive_groups(request);
-	KeptSnapshot kept = decode_view(request, groups);
+	KeptSnapshot kept = decode_view(request, groups, false);
 	const ClusterSnapshot *cluster = kept.cluster;
 	int group = -1;
 

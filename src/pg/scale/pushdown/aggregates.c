@@ -18,8 +18,6 @@
 
 /* A path that returns its first group after this share of its cost can be the best for a LIMIT. */
 #define QUICK_START_SHARE 0.1
-/* With more groups for each row, a second aggregation costs more than it saves. */
-#define GROUPS_PER_ROW_MAX 0.5
 
 static RelOptInfo *find_partial_aggregate(const PlannerInfo *root, Relids relids)
 {

@@ -7,12 +7,17 @@
  */
 #include "costs.h"
 
+#include "contents.h"
+#include "plan_walk.h"
+#include "references.h"
+
 #include "hooks.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 
 #include "access/table.h"
 #include "access/transam.h"
+#include "miscadmin.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/pathnode.h"
 
@@ -30,6 +35,8 @@ typedef struct Spread
 	int remote_count;  /* of tables and shards */
 	int local_count;
 } Spread;
+
+CostsAssumption costs_assumption;
 
 static void add_table(Spread *spread, Oid relid)
 {
@@ -92,6 +99,37 @@ static bool is_in_one_group(const PlannerInfo *root, const Spread *own, Relids o
 	return false;
 }
 
+static bool joins_reference_table(PlannerInfo *root)
+{
+	bool found = false;
+
+	for (int index = -1; (index = bms_next_member(root->all_baserels, index)) >= 0;)
+	{
+		const RangeTblEntry *entry = root->simple_rte_array[index];
+
+		if (entry->rtekind == RTE_RELATION)
+			found |= references_can_send(entry->relid);
+	}
+	return found;
+}
+
+/* A probe goes to every shard, unless the executor can prune by the distribution column. */
+static int count_requests(const RelOptInfo *rel, const Path *path, const Spread *spread)
+{
+	Bitmapset *key = NULL;
+	Bitmapset *columns = NULL;
+	ListCell *cell;
+
+	if (path->param_info == NULL)
+		return bms_num_members(spread->groups);
+	if (rel->part_scheme == NULL)
+		return spread->remote_count;
+	pull_varattnos((Node *) rel->partexprs[0], rel->relid, &key);
+	foreach (cell, path->param_info->ppi_clauses)
+		pull_varattnos((Node *) lfirst_node(RestrictInfo, cell)->clause, rel->relid, &columns);
+	return bms_overlap(key, columns) ? bms_num_members(spread->groups) : spread->remote_count;
+}
+
 void costs_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)
 {
 	Spread spread = {0};
@@ -105,15 +143,55 @@ void costs_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEnt
 	add_relation(&spread, root, index);
 	if (spread.remote_count == 0 || is_in_one_group(root, &spread, root->all_baserels))
 		return;
+	if (costs_assumption != ASSUMPTION_FORBIDDEN && joins_reference_table(root))
+	{
+		costs_assumption = ASSUMPTION_MADE;
+		return;
+	}
 	remote_share = (double) spread.remote_count / (spread.remote_count + spread.local_count);
 	foreach (cell, rel->pathlist)
 	{
 		Path *path = lfirst(cell);
-		Cost requests = cpu_tuple_cost * REQUEST_COST * bms_num_members(spread.groups);
+		Cost requests = costs_of_fragment(0) * count_requests(rel, path, &spread);
 
 		if (path->param_info != NULL && is_in_one_group(root, &spread, PATH_REQ_OUTER(path)))
 			continue;
 		path->startup_cost += requests;
 		path->total_cost += requests + cpu_tuple_cost * ROW_COST * path->rows * remote_share;
 	}
+}
+
+/* ---- finished plans ---- */
+
+Cost costs_of_fragment(double rows)
+{
+	return cpu_tuple_cost * (REQUEST_COST + ROW_COST * rows);
+}
+
+static Cost traffic_of(const List *range_table, Plan *plan, double loops)
+{
+	Cost cost = 0;
+	ListCell *cell;
+
+	check_stack_depth();
+	if (IsA(plan, Material))
+		loops = 1;
+	if (fragment_is_wrapper(plan) || contents_group(range_table, plan) > 0)
+		return loops * costs_of_fragment(plan->plan_rows);
+	if (plan_walk_prunes_at_run_time(plan))
+		loops /= list_length(plan_walk_members(plan));
+	foreach (cell, plan_walk_children(plan))
+	{
+		Plan *child = *(Plan **) lfirst(cell);
+		bool is_repeated = IsA(plan, NestLoop) && child == innerPlan(plan);
+
+		cost +=
+			traffic_of(range_table, child, loops * (is_repeated ? outerPlan(plan)->plan_rows : 1));
+	}
+	return cost;
+}
+
+Cost costs_of_traffic(const List *range_table, Plan *plan)
+{
+	return traffic_of(range_table, plan, 1);
 }

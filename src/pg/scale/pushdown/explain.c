@@ -36,19 +36,39 @@ void fragment_explain(CustomScanState *node, List *ancestors, ExplainState *expl
 	ExplainPropertyList("Runs On One of Nodes", names, explain);
 }
 
-static bool list_nodes(PlanState *node, List **nodes)
+static void list_tree(PlanState *node, List **nodes);
+
+static bool list_child(PlanState *node, List **nodes)
 {
-	*nodes = lappend(*nodes, node);
-	return planstate_tree_walker(node, list_nodes, nodes);
+	if (!list_member_ptr(node->state->es_subplanstates, node))
+		list_tree(node, nodes);
+	return false;
 }
 
-/* In preorder, which is the same on both nodes. NIL unless the plan is instrumented. */
-static List *instrumented_nodes(PlanState *top)
+/* Only the coordinator's copy of a subplan has fragments in it. */
+static void list_tree(PlanState *node, List **nodes)
+{
+	if (!fragment_is_wrapper(node->plan))
+		*nodes = lappend(*nodes, node);
+	(void) planstate_tree_walker(node, list_child, nodes);
+}
+
+/*
+ * The plan and then its subplans, each in preorder, which is the same on both nodes. NIL unless the
+ * plan is instrumented. A branch passes no fragment, because it has no other subplans.
+ */
+static List *instrumented_nodes(PlanState *top, const Fragment *fragment)
 {
 	List *nodes = NIL;
+	ListCell *cell;
 
-	if (top != NULL && (top->state->es_instrument & (INSTRUMENT_TIMER | INSTRUMENT_ROWS)) != 0)
-		(void) list_nodes(top, &nodes);
+	if (top == NULL || (top->state->es_instrument & (INSTRUMENT_TIMER | INSTRUMENT_ROWS)) == 0)
+		return NIL;
+	list_tree(top, &nodes);
+	foreach (cell, top->state->es_subplanstates)
+		if (fragment != NULL ? list_member_int(fragment->subplans, foreach_current_index(cell) + 1)
+							 : lfirst(cell) != NULL)
+			list_tree(lfirst(cell), &nodes);
 	return nodes;
 }
 
@@ -56,7 +76,7 @@ void fragment_statistics_put(StringInfo reply, PlanState *top)
 {
 	ListCell *cell;
 
-	foreach (cell, instrumented_nodes(top))
+	foreach (cell, instrumented_nodes(top, NULL))
 	{
 		Instrumentation counts = *((PlanState *) lfirst(cell))->instrument;
 		FragmentStatistics statistics;
@@ -74,7 +94,7 @@ void fragment_statistics_put(StringInfo reply, PlanState *top)
 
 void fragment_statistics_get(StringInfo reply, FragmentState *state)
 {
-	List *nodes = instrumented_nodes(outerPlanState(state));
+	List *nodes = instrumented_nodes(outerPlanState(state), &state->fragment);
 	ListCell *cell;
 
 	if (nodes != NIL && state->reported == NULL)

@@ -10,7 +10,6 @@
 #include "portable.h"
 
 #include "access/transam.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 
 typedef struct Collector
@@ -61,32 +60,16 @@ static void collect(Plan *plan, Collector *collector)
 	ListCell *cell;
 
 	(void) plan_walk_plan_node(plan, &collector->visitor);
+	(void) collect_in_expression((Node *) plan->initPlan, &collector->visitor);
 	if (plan_walk_is_table_scan(plan))
 	{
 		fragment->tables =
 			list_append_unique_int(fragment->tables, (int) ((Scan *) plan)->scanrelid);
 		fragment->uses_index |= !IsA(plan, SeqScan);
-		fragment->needs_replica |= fragment_node_needs_replica(plan);
+		fragment->needs_replica |= !fragment->is_compound && fragment_node_needs_replica(plan);
 	}
 	foreach (cell, plan_walk_children(plan))
 		collect(*(Plan **) lfirst(cell), collector);
-}
-
-/* An INSERT requires a null constant in its input's output list for a dropped or generated column. */
-static List *refer_to_columns(const Plan *plan, int varno)
-{
-	List *columns = NIL;
-	ListCell *cell;
-
-	foreach (cell, plan->targetlist)
-	{
-		TargetEntry *entry = flatCopyTargetEntry(lfirst(cell));
-
-		if (varno != INDEX_VAR || !IsA(entry->expr, Const))
-			entry->expr = (Expr *) makeVarFromTargetEntry(varno, lfirst(cell));
-		columns = lappend(columns, entry);
-	}
-	return columns;
 }
 
 static List *to_nodes(const Fragment *fragment)
@@ -97,7 +80,14 @@ static List *to_nodes(const Fragment *fragment)
 		list_make5(lappend_int(numbers, fragment->limit_count), makeString(fragment->plan_text),
 				   fragment->tables, fragment->object_kinds, fragment->object_oids);
 
-	return lappend(nodes, fragment->lazy_inputs);
+	return list_concat(nodes, list_make5(fragment->lazy_inputs, makeBoolean(fragment->is_compound),
+										 fragment->references, fragment->subplans,
+										 makeBoolean(fragment->is_in_compound)));
+}
+
+bool fragment_is_wrapper(const Plan *plan)
+{
+	return IsA(plan, CustomScan) && ((const CustomScan *) plan)->methods == &fragment_methods;
 }
 
 Fragment fragment_of(const CustomScan *scan)
@@ -114,15 +104,47 @@ Fragment fragment_of(const CustomScan *scan)
 					  .tables = list_nth(scan->custom_private, 2),
 					  .object_kinds = list_nth(scan->custom_private, 3),
 					  .object_oids = list_nth(scan->custom_private, 4),
-					  .lazy_inputs = list_nth(scan->custom_private, 5)};
+					  .lazy_inputs = list_nth(scan->custom_private, 5),
+					  .is_compound = boolVal(list_nth(scan->custom_private, 6)),
+					  .references = list_nth(scan->custom_private, 7),
+					  .subplans = list_nth(scan->custom_private, 8),
+					  .is_in_compound = boolVal(list_nth(scan->custom_private, 9))};
+}
+
+/* Set the fragment's text, tables and objects. Returns its inputs. */
+static List *serialize(const Plan *plan, Fragment *fragment, const List *all_subplans)
+{
+	Collector collector = {{collect_object, collect_in_field}, fragment};
+	List *subplans = NIL;
+	Plan *portable;
+	List *inputs;
+	ListCell *cell;
+
+	foreach (cell, fragment->subplans)
+	{
+		while (list_length(subplans) < lfirst_int(cell))
+			subplans = lappend(subplans, NULL);
+		llast(subplans) = list_nth(all_subplans, lfirst_int(cell) - 1);
+	}
+	portable = portable_copy(plan, subplans, &inputs, &fragment->lazy_inputs);
+	collect(portable, &collector);
+	foreach (cell, fragment->subplans)
+		collect(list_nth(subplans, lfirst_int(cell) - 1), &collector);
+	fragment->plan_text =
+		subplans != NIL ? nodeToString(lcons(portable, subplans)) : nodeToString(portable);
+	return inputs;
 }
 
 CustomScan *fragment_wrap(Plan *plan, Fragment *fragment, List *limits)
 {
-	Collector collector = {{collect_object, collect_in_field}, fragment};
+	return fragment_wrap_compound(plan, fragment, limits, NIL);
+}
+
+CustomScan *fragment_wrap_compound(Plan *plan, Fragment *fragment, List *limits,
+								   const List *subplans)
+{
 	CustomScan *scan = makeNode(CustomScan);
 	Plan *top = &scan->scan.plan;
-	Plan *portable;
 	List *inputs;
 	ListCell *cell;
 
@@ -130,20 +152,23 @@ CustomScan *fragment_wrap(Plan *plan, Fragment *fragment, List *limits)
 	*top = *plan;
 	top->type = T_CustomScan;
 	top->parallel_safe = false;
-	top->targetlist = refer_to_columns(plan, INDEX_VAR);
+	top->targetlist = plan_walk_refer_to_columns(plan, INDEX_VAR, true);
 	top->qual = NIL;
 	top->lefttree = plan;
 	top->righttree = NULL;
-	plan->initPlan = NIL;
-	plan->extParam = bms_copy(plan->allParam);
+	if (fragment->has_init_plans)
+		top->initPlan = NIL;
+	else
+	{
+		plan->initPlan = NIL;
+		plan->extParam = bms_copy(plan->allParam);
+	}
 
-	portable = portable_copy(plan, &inputs, &fragment->lazy_inputs);
-	collect(portable, &collector);
-	fragment->plan_text = nodeToString(portable);
+	inputs = serialize(plan, fragment, subplans);
 	fragment->limit_count = list_length(limits);
 	scan->custom_exprs = list_concat(inputs, copyObjectImpl(limits));
 	scan->custom_private = to_nodes(fragment);
-	scan->custom_scan_tlist = refer_to_columns(plan, OUTER_VAR);
+	scan->custom_scan_tlist = plan_walk_refer_to_columns(plan, OUTER_VAR, false);
 	foreach (cell, fragment->tables)
 		scan->custom_relids = bms_add_member(scan->custom_relids, lfirst_int(cell));
 	scan->methods = &fragment_methods;

@@ -10,6 +10,8 @@
  *                  row limit (-1: none) and the inputs
  *   FRAGMENT_MORE  the cursor's number
  *
+ * The plan of a fragment with subplans is a list. Its element n is subplan n, or null.
+ *
  * A reply has a FragmentStatus. A refusal is followed by its reason. Otherwise come the cursor's
  * number, the number of rows, the statistics for EXPLAIN ANALYZE and the rows. FRAGMENT_NEEDS_INPUT
  * adds the input's position, and FRAGMENT_FAILED the error. These two have statistics only if they

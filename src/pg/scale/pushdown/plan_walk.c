@@ -3,7 +3,15 @@
  */
 #include "plan_walk.h"
 
+#include "access/transam.h"
+#include "nodes/makefuncs.h"
 #include "nodes/parsenodes.h"
+#include "optimizer/tlist.h"
+#include "utils/lsyscache.h"
+
+void plan_walk_ignore_object(PlanVisitor *visitor, ObjectKind kind, Oid *oid)
+{
+}
 
 static void visit_array(PlanVisitor *visitor, ObjectKind kind, Oid *oids, int count)
 {
@@ -94,6 +102,9 @@ static bool visit_simple_expression(Node *node, PlanVisitor *visitor)
 			return true;
 		case T_Param:
 			VISIT_RESULT(Param, paramtype, paramcollid);
+			return true;
+		case T_SubPlan:
+			VISIT_RESULT(SubPlan, firstColType, firstColCollation);
 			return true;
 		case T_RelabelType:
 			VISIT_RESULT(RelabelType, resulttype, resultcollid);
@@ -249,6 +260,7 @@ static bool visit_other_plan(Plan *plan, PlanVisitor *visitor)
 	switch (nodeTag(plan))
 	{
 		case T_Material:
+		case T_SubqueryScan:
 			return true;
 		case T_Result:
 			VISIT_FIELD(Result, resconstantqual);
@@ -339,4 +351,86 @@ bool plan_walk_is_table_scan(const Plan *plan)
 {
 	return IsA(plan, SeqScan) || IsA(plan, IndexScan) || IsA(plan, IndexOnlyScan) ||
 		   IsA(plan, BitmapHeapScan);
+}
+
+bool plan_walk_is_join(const Plan *plan)
+{
+	return IsA(plan, NestLoop) || IsA(plan, HashJoin) || IsA(plan, MergeJoin);
+}
+
+List *plan_walk_indexes(Plan *scan)
+{
+	List *indexes = NIL;
+	ListCell *cell;
+
+	if (IsA(scan, IndexScan))
+		return list_make1_oid(((IndexScan *) scan)->indexid);
+	if (IsA(scan, IndexOnlyScan))
+		return list_make1_oid(((IndexOnlyScan *) scan)->indexid);
+	if (IsA(scan, BitmapIndexScan))
+		return list_make1_oid(((BitmapIndexScan *) scan)->indexid);
+	foreach (cell, plan_walk_children(scan))
+		indexes = list_concat(indexes, plan_walk_indexes(*(Plan **) lfirst(cell)));
+	return indexes;
+}
+
+List *plan_walk_index_conditions(const Plan *scan)
+{
+	if (IsA(scan, IndexScan))
+		return ((const IndexScan *) scan)->indexqualorig;
+	if (IsA(scan, IndexOnlyScan))
+		return ((const IndexOnlyScan *) scan)->recheckqual;
+	return IsA(scan, BitmapHeapScan) ? ((const BitmapHeapScan *) scan)->bitmapqualorig : NIL;
+}
+
+Expr *plan_walk_operand(const OpExpr *call, int position)
+{
+	Expr *operand = list_nth(call->args, position);
+
+	return IsA(operand, RelabelType) ? ((RelabelType *) operand)->arg : operand;
+}
+
+bool plan_walk_is_basic_aggregate(const Aggref *call)
+{
+	static const char *const names[] = {"count", "sum", "avg", "min", "max", "bool_and", "bool_or"};
+	const char *name;
+
+	if (call->aggfnoid >= FirstUnpinnedObjectId || call->aggdistinct != NIL ||
+		call->aggorder != NIL)
+		return false;
+	name = get_func_name(call->aggfnoid);
+	for (size_t i = 0; i < lengthof(names); i++)
+		if (strcmp(name, names[i]) == 0)
+			return true;
+	return false;
+}
+
+/* ---- target lists ---- */
+
+/* An INSERT requires a null constant in its input's output list for a dropped or generated column. */
+List *plan_walk_refer_to_columns(const Plan *plan, int varno, bool keeps_constants)
+{
+	List *columns = NIL;
+	ListCell *cell;
+
+	foreach (cell, plan->targetlist)
+	{
+		TargetEntry *entry = flatCopyTargetEntry(lfirst(cell));
+
+		if (!keeps_constants || !IsA(entry->expr, Const))
+			entry->expr = (Expr *) makeVarFromTargetEntry(varno, lfirst(cell));
+		columns = lappend(columns, entry);
+	}
+	return columns;
+}
+
+TargetEntry *plan_walk_add_column(List **target_list, Expr *expression)
+{
+	TargetEntry *entry = tlist_member(expression, *target_list);
+
+	if (entry != NULL)
+		return entry;
+	entry = makeTargetEntry(expression, (AttrNumber) (list_length(*target_list) + 1), NULL, false);
+	*target_list = lappend(*target_list, entry);
+	return entry;
 }

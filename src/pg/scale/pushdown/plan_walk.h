@@ -29,6 +29,8 @@ typedef struct PlanVisitor
 	void (*expression)(struct PlanVisitor *visitor, Node **expression);
 } PlanVisitor;
 
+extern void plan_walk_ignore_object(PlanVisitor *visitor, ObjectKind kind, Oid *oid);
+
 /* Visit the fields of one node, but not its children. Returns false for an unknown node type. */
 extern bool plan_walk_plan_node(Plan *plan, PlanVisitor *visitor);
 extern bool plan_walk_expression_node(Node *node, PlanVisitor *visitor);
@@ -40,5 +42,18 @@ extern List *plan_walk_members(const Plan *plan);
 extern bool plan_walk_prunes_at_run_time(const Plan *plan);
 /* Whether the node is one of the table scans that a fragment may contain. */
 extern bool plan_walk_is_table_scan(const Plan *plan);
+extern bool plan_walk_is_join(const Plan *plan);
+/* The OIDs of the indexes that a table scan uses, and the conditions by which it searches them. */
+extern List *plan_walk_indexes(Plan *scan);
+extern List *plan_walk_index_conditions(const Plan *scan);
+/* An operator's argument, without a binary-compatible cast. */
+extern Expr *plan_walk_operand(const OpExpr *call, int position);
+/* Whether it is a built-in aggregate that takes its input in any order and in parts. */
+extern bool plan_walk_is_basic_aggregate(const Aggref *call);
+
+/* A target list that passes on all columns of `plan`. */
+extern List *plan_walk_refer_to_columns(const Plan *plan, int varno, bool keeps_constants);
+/* The entry for this expression, which is appended if the list lacks it. */
+extern TargetEntry *plan_walk_add_column(List **target_list, Expr *expression);
 
 #endif

@@ -16,12 +16,15 @@
 #include "filter.h"
 #include "fragment.h"
 #include "portable.h"
+#include "references.h"
 #include "split.h"
 
 #include "hooks.h"
 #include "placement.h"
 #include "scale/remote/planner.h"
+#include "scale/remote/view.h"
 #include "state/replica/replicas.h"
+#include "state/member/cluster_version.h"
 #include "state/member/node_properties.h"
 #include "util/process_mode.h"
 #include "util/setting_lookup.h"
@@ -114,6 +117,8 @@ void pushdown_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOpt
 
 		needs_whole_tables |= is_key_known_at_run_time(root->simple_rel_array[parent]);
 		needs_whole_tables |= has_grouping_sets_over_lateral(root->parse);
+		if (needs_whole_tables && costs_assumption == ASSUMPTION_ALLOWED)
+			costs_assumption = ASSUMPTION_FORBIDDEN;
 		set_partitionwise_plans(!needs_whole_tables);
 	}
 	table_close(rel, NoLock);
@@ -151,21 +156,68 @@ static PlannedStmt *run_planner(Query *query, PlannerCall *call, bool all_scans)
 	return planner_next(query, call);
 }
 
-static PlannedStmt *plan_with_fragments(Query *query, PlannerCall *call)
+static SplitResult find_fragments(PlannedStmt *plan, const PlannerCall *call)
 {
 	bool is_cursor = (call->options & (CURSOR_OPT_FAST_PLAN | CURSOR_OPT_SCROLL)) != 0;
-	PlannedStmt *plan;
+
+	return plan->rowMarks == NIL ? split_plan(plan, is_cursor, !needs_whole_tables) : SPLIT_FAILED;
+}
+
+static Cost traffic_of(const PlannedStmt *plan)
+{
+	Cost cost = costs_of_traffic(plan->rtable, plan->planTree);
+	ListCell *cell;
+
+	foreach (cell, plan->subplans)
+		if (lfirst(cell) != NULL)
+			cost += costs_of_traffic(plan->rtable, lfirst(cell));
+	return cost;
+}
+
+/*
+ * The first plan assumes that joins with reference tables cause no traffic. If a join then stays
+ * here, it competes with a plan that does not. Returns NULL if the plan cannot be split.
+ */
+static PlannedStmt *plan_with_all_scans(const Query *query, PlannerCall *call)
+{
+	PlannedStmt *first;
+	PlannedStmt *second;
+	SplitResult result;
+	bool has_assumed;
+	Cost work;
+
+	costs_assumption = cluster_runs_0_7() ? ASSUMPTION_ALLOWED : ASSUMPTION_FORBIDDEN;
+	first = run_planner(copyObjectImpl(query), call, true);
+	has_assumed = costs_assumption == ASSUMPTION_MADE;
+	costs_assumption = ASSUMPTION_FORBIDDEN;
+	result = find_fragments(first, call);
+	if (result == SPLIT_FAILED)
+		first = NULL;
+	if (!has_assumed || result == SPLIT_COMPLETE)
+		return first;
+	second = run_planner(copyObjectImpl(query), call, true);
+	if (find_fragments(second, call) == SPLIT_FAILED)
+		return NULL;
+	if (first == NULL)
+		return second;
+	/* The second plan's cost has only some of its traffic. It has at least the first one's work. */
+	work = first->planTree->total_cost;
+	return work + traffic_of(first) < Max(second->planTree->total_cost, work + traffic_of(second))
+			   ? first
+			   : second;
+}
+
+static PlannedStmt *plan_with_fragments(Query *query, PlannerCall *call)
+{
+	PlannedStmt *plan = NULL;
 
 	/* A scan in a fragment counts as a read of the whole table, which causes more conflicts. */
 	if (!IsolationIsSerializable() || XactReadOnly)
-	{
-		plan = run_planner(copyObjectImpl(query), call, true);
-		if (plan->rowMarks == NIL && split_plan(plan, is_cursor))
-			return plan;
-	}
+		plan = plan_with_all_scans(query, call);
+	if (plan != NULL)
+		return plan;
 	plan = run_planner(query, call, false);
-	if (plan->rowMarks == NIL)
-		(void) split_plan(plan, is_cursor);
+	(void) find_fragments(plan, call);
 	return plan;
 }
 
@@ -175,9 +227,11 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 	bool aggregate = enable_partitionwise_aggregate;
 	bool all_scans = remote_planner_allows_all_scans;
 	bool outer_needs_whole_tables = needs_whole_tables;
+	CostsAssumption outer_assumption = costs_assumption;
 	PlannedStmt *volatile plan = NULL;
 
 	needs_whole_tables = false;
+	costs_assumption = ASSUMPTION_FORBIDDEN;
 	planner_depth++;
 	PG_TRY();
 	{
@@ -187,6 +241,7 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 	PG_FINALLY();
 	{
 		planner_depth--;
+		costs_assumption = outer_assumption;
 		needs_whole_tables = outer_needs_whole_tables;
 		enable_partitionwise_join = join;
 		enable_partitionwise_aggregate = aggregate;
@@ -199,5 +254,6 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 void pushdown_init(void)
 {
 	RegisterCustomScanMethods(&fragment_methods);
+	remote_view_plan_sends_references = references_are_all_sent;
 	pushdown_filter_init(may_push_down);
 }

@@ -49,7 +49,9 @@ typedef struct Translation
 	bool is_checked; /* all inputs may be evaluated early */
 	Guard guard;
 	const Bitmapset *subquery_params;
-	Bitmapset *own_params; /* those that the fragment's nested loops set */
+	Bitmapset *own_params; /* those that the fragment's nested loops and subplans set */
+	bool allows_subplans;
+	bool is_in_subplan;
 	List *inputs;
 	Node **target_list; /* of the plan node that is being copied */
 	bool is_in_target_list;
@@ -250,6 +252,8 @@ static bool is_portable_node(Node *node, const Translation *translation)
 		case T_Param:
 			return ((Param *) node)->paramkind == PARAM_EXEC &&
 				   bms_is_member(((Param *) node)->paramid, translation->own_params);
+		case T_SubPlan:
+			return translation->allows_subplans && portable_type(exprType(node));
 		case T_Var:
 			return ((Var *) node)->varattno > 0 && portable_type(exprType(node));
 		case T_Aggref:
@@ -328,7 +332,8 @@ static bool is_eager(Node *input, const Translation *translation)
 	if (portable_has_executor_parameter(input, NULL))
 		return false;
 	return cannot_fail(input, translation) ||
-		   (!translation->is_in_target_list && !portable_has_parameter(input, NULL));
+		   (!translation->is_in_target_list && !translation->is_in_subplan &&
+			!portable_has_parameter(input, NULL));
 }
 
 static Node *make_input(Node *expression, Translation *translation)
@@ -383,6 +388,15 @@ static Guard guard_of(const Node *node, Node **first)
 	}
 }
 
+static void add_own_params(Translation *translation, const SubPlan *call)
+{
+	List *params = list_concat(list_concat_copy(call->parParam, call->setParam), call->paramIds);
+	ListCell *cell;
+
+	foreach (cell, params)
+		translation->own_params = bms_add_member(translation->own_params, lfirst_int(cell));
+}
+
 static Node *translate(Node *node, Translation *translation)
 {
 	Guard outer_guard = translation->guard;
@@ -398,6 +412,8 @@ static Node *translate(Node *node, Translation *translation)
 		translation->failed = true;
 		return node;
 	}
+	if (IsA(node, SubPlan))
+		add_own_params(translation, (SubPlan *) node);
 	guard = guard_of(node, &first);
 	if (guard > outer_guard)
 	{
@@ -412,6 +428,7 @@ static Node *translate(Node *node, Translation *translation)
 static Translation begin_check(InputContext context)
 {
 	return (Translation){.subquery_params = context.subquery_params,
+						 .allows_subplans = context.is_compound,
 						 .guard = context.is_gated ? GUARD_CONDITION : GUARD_NONE};
 }
 
@@ -462,6 +479,7 @@ bool portable_plan_node(Plan *plan, InputContext context)
 		check.is_checked = false;
 	}
 	return !plan->parallel_aware && !sorts_by_oid(plan) &&
+		   (context.is_compound || !IsA(plan, SubqueryScan)) &&
 		   plan_walk_plan_node(plan, &check.visitor) && !check.failed;
 }
 
@@ -478,6 +496,8 @@ static void translate_tree(Plan *plan, Translation *translation)
 	ListCell *cell;
 
 	check_stack_depth();
+	foreach (cell, plan->initPlan)
+		add_own_params(translation, lfirst(cell));
 	if (IsA(plan, NestLoop))
 		foreach (cell, ((NestLoop *) plan)->nestParams)
 			translation->own_params =
@@ -492,13 +512,24 @@ static void translate_tree(Plan *plan, Translation *translation)
 		translate_tree(*(Plan **) lfirst(cell), translation);
 }
 
-Plan *portable_copy(const Plan *plan, List **inputs, List **lazy_inputs)
+Plan *portable_copy(const Plan *plan, List *subplans, List **inputs, List **lazy_inputs)
 {
 	Translation translation = {.visitor = {.object = check_object, .expression = translate_field},
-							   .is_checked = true};
+							   .is_checked = true,
+							   .allows_subplans = true};
 	Plan *copy = copyObjectImpl(plan);
 
 	translate_tree(copy, &translation);
+	translation.is_in_subplan = true;
+	/* A subplan's callers, which set its parameters, have higher IDs. */
+	for (int i = list_length(subplans) - 1; i >= 0; i--)
+	{
+		ListCell *cell = list_nth_cell(subplans, i);
+
+		lfirst(cell) = copyObjectImpl(lfirst(cell));
+		if (lfirst(cell) != NULL)
+			translate_tree(lfirst(cell), &translation);
+	}
 	*inputs = translation.inputs;
 	*lazy_inputs = NIL;
 	for (int i = 0; i < list_length(*inputs); i++)

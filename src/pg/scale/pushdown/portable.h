@@ -16,6 +16,7 @@ typedef struct InputContext
 {
 	const Bitmapset *subquery_params; /* reading one of these runs an InitPlan */
 	bool is_gated;					  /* a one-time filter in the fragment can skip the node */
+	bool is_compound;				  /* the fragment may have subplans and subquery scans */
 } InputContext;
 
 /* Whether values of this type can be sent to another node, and compare in the same way there. */
@@ -32,8 +33,9 @@ extern bool portable_is_input(Node *expression);
 /*
  * Copy a tree of portable nodes, with external parameters in the place of its inputs. Parameter n
  * stands for the nth element of *inputs. *lazy_inputs are the positions, from 0, of those that must
- * not be evaluated until the plan needs them.
+ * not be evaluated until the plan needs them. `subplans` has the plans that the tree calls, by
+ * their IDs and with NULL between them. Each is replaced by its copy.
  */
-extern Plan *portable_copy(const Plan *plan, List **inputs, List **lazy_inputs);
+extern Plan *portable_copy(const Plan *plan, List *subplans, List **inputs, List **lazy_inputs);
 
 #endif

@@ -4,6 +4,7 @@
 #ifndef NODEDB_PUSHDOWN_RUN_H
 #define NODEDB_PUSHDOWN_RUN_H
 
+#include "hashed_scan.h"
 #include "message.h"
 
 #include "scale/remote/places.h"
@@ -46,6 +47,9 @@ typedef struct FragmentState
 	int row_count;		   /* of the batch */
 	MemoryContext row_context;
 	const struct RowFormat *format;
+
+	HashedScan hashed; /* zero until it has been considered */
+	bool runs_hashed;  /* implies runs_here */
 
 	/* For EXPLAIN ANALYZE. */
 	NdNodeId replica;

@@ -10,12 +10,16 @@
 #include "run.h"
 
 #include "extension_tables.h"
+#include "references.h"
+#include "split.h"
 
 #include "scale/remote/planner.h"
+#include "scale/remote/view.h"
 #include "state/replica/row_storage.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "utils/lsyscache.h"
 
 /* A state leaves this list when its query's memory is freed, which an abort also does. */
@@ -37,7 +41,8 @@ static bool open_tables(const FragmentState *state, EState *estate)
 
 	foreach (cell, state->fragment.tables)
 		are_remote &=
-			row_storage_is_remote(ExecOpenScanRelation(estate, (Index) lfirst_int(cell), 0));
+			row_storage_is_remote(ExecOpenScanRelation(estate, (Index) lfirst_int(cell), 0)) ||
+			list_member_int(state->fragment.references, lfirst_int(cell));
 	return are_remote;
 }
 
@@ -66,8 +71,13 @@ static void init_outer_plan(FragmentState *state, int flags)
 {
 	PlanState *node = &state->node.ss.ps;
 	MemoryContext caller = MemoryContextSwitchTo(node->state->es_query_cxt);
+	Plan *plan = state->runs_hashed ? state->hashed.plan : outerPlan(node->plan);
 
-	outerPlanState(node) = ExecInitNode(outerPlan(node->plan), node->state, flags);
+	if (state->runs_here && state->fragment.references != NIL && !(flags & EXEC_FLAG_EXPLAIN_ONLY))
+		remote_view_source.before_local_references(node->state->es_snapshot);
+	if (state->runs_here && state->fragment.is_compound)
+		plan = split_compound(node->state->es_plannedstmt, (CustomScan *) node->plan);
+	outerPlanState(node) = ExecInitNode(plan, node->state, flags);
 	MemoryContextSwitchTo(caller);
 }
 
@@ -93,7 +103,8 @@ static void begin_scan(CustomScanState *node, EState *estate, int flags)
 	state->fragment = fragment_of(plan);
 	state->executor_flags = flags;
 	state->runs_here = !open_tables(state, estate) || needs_exact_reads(&state->fragment) ||
-					   needs_local_changes(&state->fragment);
+					   needs_local_changes(&state->fragment) ||
+					   references_must_stay(&state->fragment, estate->es_range_table);
 	if (state->runs_here)
 	{
 		init_outer_plan(state, flags);
@@ -135,7 +146,7 @@ static List *list_cohort(FragmentState *first)
 		/* Its parent has left this for its first row. */
 		if (node->chgParam != NULL)
 			ExecReScan(node);
-		if (!state->is_started)
+		if (!state->is_started && !state->runs_here)
 			cohort = lappend(cohort, state);
 	}
 	return cohort;
@@ -191,6 +202,61 @@ static void run_outer_plan(ScanState *node)
 	ExecStoreVirtualTuple(slot);
 }
 
+/* The query's fragments with parameters share the memory of one hash table. */
+static void plan_hashed_scan(FragmentState *state)
+{
+	const PlanState *node = &state->node.ss.ps;
+	MemoryContext caller = MemoryContextSwitchTo(node->state->es_query_cxt);
+	Size count = 0;
+	dlist_iter iter;
+
+	dlist_foreach (iter, &states)
+	{
+		const PlanState *other = &dlist_container(FragmentState, link, iter.cur)->node.ss.ps;
+
+		count += other->state == node->state && !bms_is_empty(other->plan->extParam);
+	}
+	state->hashed = hashed_scan_plan((CustomScan *) node->plan, node->state,
+									 get_hash_memory_limit() / Max(count, 1) + 1);
+	MemoryContextSwitchTo(caller);
+}
+
+static void use_hashed_scan(FragmentState *state, bool is_used)
+{
+	run_stop(state);
+	ExecEndNode(outerPlanState(state));
+	outerPlanState(state) = NULL;
+	state->runs_here = state->runs_hashed = is_used;
+	if (is_used)
+		init_outer_plan(state, state->executor_flags);
+	else if (state->node.ss.ps.state->es_instrument != 0)
+		init_outer_plan_for_explain(state);
+}
+
+/* The fragment then counts as finished until its next rescan, and sends requests again. */
+static void drop_oversized_hash_table(FragmentState *state)
+{
+	if (!state->runs_hashed || !hashed_scan_is_too_large(&state->hashed, outerPlanState(state)))
+		return;
+	state->hashed.plan = NULL;
+	use_hashed_scan(state, false);
+	state->is_started = true;
+	state->has_all_rows = false;
+	state->status = FRAGMENT_FINISHED;
+	state->rows_left = 0;
+}
+
+static void consider_hashed_scan(FragmentState *state)
+{
+	drop_oversized_hash_table(state);
+	if (state->runs_here || state->request_count < HASHED_SCAN_REQUESTS_MIN)
+		return;
+	if (state->hashed.bytes_max == 0)
+		plan_hashed_scan(state);
+	if (state->hashed.plan != NULL && (double) state->request_count >= state->hashed.request_count)
+		use_hashed_scan(state, true);
+}
+
 static TupleTableSlot *next_row(ScanState *node)
 {
 	FragmentState *state = (FragmentState *) node;
@@ -204,6 +270,9 @@ static TupleTableSlot *next_row(ScanState *node)
 	}
 	if (state->runs_here)
 		run_outer_plan(node);
+	/* An oversized hash table is freed before the next shard builds its own. */
+	if (TupIsNull(node->ss_ScanTupleSlot))
+		drop_oversized_hash_table(state);
 	return node->ss_ScanTupleSlot;
 }
 
@@ -223,6 +292,7 @@ static void rescan(CustomScanState *node)
 
 	if (node->ss.ps.chgParam != NULL)
 		run_forget_needed_inputs(state);
+	consider_hashed_scan(state);
 	ExecScanReScan(&node->ss);
 	if (!state->runs_here)
 		run_stop(state);

@@ -11,17 +11,16 @@
  */
 #include "split.h"
 
-#include "fragment.h"
+#include "contents.h"
+#include "costs.h"
 #include "plan_walk.h"
-#include "portable.h"
+#include "references.h"
 #include "reshape.h"
+#include "slices.h"
 
-#include "state/replica/replicas.h"
-#include "state/replica/row_storage.h"
+#include "state/member/cluster_version.h"
 
 #include "access/sysattr.h"
-#include "access/table.h"
-#include "access/transam.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -29,15 +28,18 @@
 #include "optimizer/clauses.h"
 #include "parser/parsetree.h"
 
-#define NO_TABLE 0
-#define NOT_ONE_GROUP (-1)
 /* The remote access method is cheaper for a plain index scan that fits into its first batch. */
 #define LOOKUP_ROWS_MAX 32
 
 typedef struct Splitter
 {
-	const List *range_table;
-	InputContext inputs;
+	PlanScope scope;
+	Bitmapset *row_params; /* those that a join or a subplan sets for each row */
+	bool allows_compounds;
+	bool allows_slices;
+	bool is_in_compound; /* the plan only stands in for a replica's, and must keep its nodes */
+	Bitmapset *sent_subplans;
+	bool joins_here;
 	int cohort_count;
 	bool failed;
 } Splitter;
@@ -48,6 +50,7 @@ typedef struct Consumer
 	bool repositions; /* it may move backward, return to a mark or ask for the current row */
 	bool may_stop;
 	bool is_pruned; /* a partition that run-time pruning may skip */
+	bool is_member; /* it is anywhere below an Append or a MergeAppend */
 	int cohort;
 	List *limits;
 } Consumer;
@@ -56,56 +59,12 @@ typedef struct Consumer
 
 static Oid table_of(const Splitter *splitter, const Scan *scan)
 {
-	return rt_fetch(scan->scanrelid, splitter->range_table)->relid;
+	return rt_fetch(scan->scanrelid, splitter->scope.range_table)->relid;
 }
 
-static int table_group(const Splitter *splitter, const Scan *scan)
-{
-	Oid relid = table_of(splitter, scan);
-	Relation rel;
-	int group;
-
-	if (relid < FirstNormalObjectId)
-		return NOT_ONE_GROUP;
-	rel = table_open(relid, NoLock);
-	group = row_storage_is_remote(rel) ? (int) replicas_table_group(rel) : NOT_ONE_GROUP;
-	table_close(rel, NoLock);
-	return group;
-}
-
-/* The remote group of all tables in the tree, NO_TABLE or NOT_ONE_GROUP. */
 static int tree_group(const Splitter *splitter, Plan *plan)
 {
-	int group = NO_TABLE;
-	ListCell *cell;
-
-	check_stack_depth();
-	if (plan_walk_is_table_scan(plan))
-		return table_group(splitter, (Scan *) plan);
-	foreach (cell, plan_walk_children(plan))
-	{
-		int child = tree_group(splitter, *(Plan **) lfirst(cell));
-
-		if (child == NOT_ONE_GROUP || (child != NO_TABLE && group != NO_TABLE && child != group))
-			return NOT_ONE_GROUP;
-		group = Max(group, child);
-	}
-	return group;
-}
-
-static bool is_portable_tree(Plan *plan, InputContext inputs)
-{
-	ListCell *cell;
-
-	inputs.is_gated |= IsA(plan, Result) && ((Result *) plan)->resconstantqual != NULL;
-	foreach (cell, plan_walk_children(plan))
-	{
-		Plan *child = *(Plan **) lfirst(cell);
-
-		if (child->initPlan != NIL || !is_portable_tree(child, inputs))
-			return false;
-	}
-	return portable_plan_node(plan, inputs);
+	return contents_group(splitter->scope.range_table, plan);
 }
 
 static bool has_portable_columns(const Plan *plan)
@@ -118,10 +77,15 @@ static bool has_portable_columns(const Plan *plan)
 	return true;
 }
 
+/* A Hash returns no rows, and a cache belongs with its consumer. */
+static bool is_cache(const Plan *plan)
+{
+	return IsA(plan, Hash) || IsA(plan, Material) || IsA(plan, Memoize);
+}
+
 static bool is_worth_sending(const Plan *plan, const Consumer *consumer)
 {
-	/* A Hash returns no rows, and a cache belongs with its consumer. */
-	if (IsA(plan, Hash) || IsA(plan, Material) || IsA(plan, Memoize))
+	if (is_cache(plan))
 		return false;
 	if (!IsA(plan, IndexScan) || fragment_node_needs_replica(plan) || plan->qual != NIL)
 		return true;
@@ -131,13 +95,39 @@ static bool is_worth_sending(const Plan *plan, const Consumer *consumer)
 static CustomScan *try_wrap(const Splitter *splitter, Plan *plan, int group,
 							const Consumer *consumer, List *limits)
 {
-	Fragment fragment = {
-		.group = (NdGroupId) group, .cohort = consumer->cohort, .may_stop = consumer->may_stop};
+	Fragment fragment = {.group = (NdGroupId) group,
+						 .cohort = consumer->cohort,
+						 .may_stop = consumer->may_stop,
+						 .is_in_compound = splitter->is_in_compound};
 
 	if (consumer->repositions || !is_worth_sending(plan, consumer) || !has_portable_columns(plan) ||
-		!is_portable_tree(plan, splitter->inputs))
+		!contents_are_portable(plan, splitter->scope.inputs))
 		return NULL;
 	return fragment_wrap(plan, &fragment, limits);
+}
+
+/* A fragment that is sent for each row would build its hash tables and run its InitPlans each time. */
+static bool may_be_compound(const Splitter *splitter, const Plan *plan, const Consumer *consumer)
+{
+	return splitter->allows_compounds && !splitter->is_in_compound && !consumer->repositions &&
+		   !bms_overlap(plan->extParam, splitter->row_params);
+}
+
+static CustomScan *try_wrap_compound(Splitter *splitter, Plan *plan, const Consumer *consumer,
+									 bool with_init_plans)
+{
+	Fragment fragment = {.cohort = consumer->cohort,
+						 .may_stop = consumer->may_stop,
+						 .has_init_plans = with_init_plans};
+	ListCell *cell;
+
+	if (is_cache(plan) ||
+		!contents_make_compound(&splitter->scope, plan, consumer->is_member, &fragment) ||
+		!has_portable_columns(plan))
+		return NULL;
+	foreach (cell, fragment.subplans)
+		splitter->sent_subplans = bms_add_member(splitter->sent_subplans, lfirst_int(cell));
+	return fragment_wrap_compound(plan, &fragment, consumer->limits, splitter->scope.subplans);
 }
 
 /* ---- a scan with expressions that must stay here ---- */
@@ -151,9 +141,6 @@ typedef struct SentColumns
 /* Add each column that the expression uses to those that are sent, and refer to it there. */
 static Node *read_from_fragment(Node *node, SentColumns *columns)
 {
-	ListCell *cell;
-	TargetEntry *entry;
-
 	if (node == NULL)
 		return NULL;
 	if (!IsA(node, Var))
@@ -161,13 +148,8 @@ static Node *read_from_fragment(Node *node, SentColumns *columns)
 	if (((Var *) node)->varattno == TableOidAttributeNumber)
 		return (Node *) makeConst(OIDOID, -1, InvalidOid, sizeof(Oid),
 								  ObjectIdGetDatum(columns->table), false, true);
-	foreach (cell, columns->entries)
-		if (equal(lfirst_node(TargetEntry, cell)->expr, node))
-			return (Node *) makeVarFromTargetEntry(INDEX_VAR, lfirst(cell));
-	entry = makeTargetEntry((Expr *) node, (AttrNumber) (list_length(columns->entries) + 1), NULL,
-							false);
-	columns->entries = lappend(columns->entries, entry);
-	return (Node *) makeVarFromTargetEntry(INDEX_VAR, entry);
+	return (Node *) makeVarFromTargetEntry(INDEX_VAR,
+										   plan_walk_add_column(&columns->entries, (Expr *) node));
 }
 
 static CustomScan *try_wrap_part_of_scan(const Splitter *splitter, const Plan *scan, int group,
@@ -185,7 +167,7 @@ static CustomScan *try_wrap_part_of_scan(const Splitter *splitter, const Plan *s
 	{
 		Node *condition = lfirst(cell);
 
-		if (portable_expression(condition, splitter->inputs) &&
+		if (portable_expression(condition, splitter->scope.inputs) &&
 			(kept == NIL || !contain_leaked_vars(condition)))
 			sent->qual = lappend(sent->qual, condition);
 		else
@@ -228,7 +210,8 @@ static Consumer consumer_of_members(Splitter *splitter, const Plan *plan, Consum
 	consumer.is_pruned |= prunes;
 	if (IsA(plan, MergeAppend))
 		consumer.repositions = false;
-	if ((IsA(plan, Append) && consumer.may_stop) || (prunes && !bms_is_empty(plan->extParam)))
+	if (splitter->is_in_compound || (IsA(plan, Append) && consumer.may_stop) ||
+		(prunes && !bms_is_empty(plan->extParam)))
 		consumer.cohort = 0;
 	else if (consumer.cohort == 0)
 		consumer.cohort = ++splitter->cohort_count;
@@ -265,12 +248,18 @@ static Consumer consumer_of_child(Splitter *splitter, const Plan *plan, const Co
 
 /* ---- the walk ---- */
 
+static bool has_remote_scan(const Splitter *splitter, Plan *plan)
+{
+	return costs_of_traffic(splitter->scope.range_table, plan) > 0;
+}
+
 static bool has_remote_member(const Splitter *splitter, const Plan *append)
 {
 	ListCell *cell;
 
 	foreach (cell, plan_walk_members(append))
-		if (tree_group(splitter, lfirst(cell)) > 0)
+		if (tree_group(splitter, lfirst(cell)) > 0 ||
+			(splitter->allows_slices && has_remote_scan(splitter, lfirst(cell))))
 			return true;
 	return false;
 }
@@ -287,29 +276,45 @@ static void split_children(Splitter *splitter, Plan *plan, const Consumer *consu
 		Plan **child = lfirst(cell);
 		Consumer own = below;
 
+		own.is_member = consumer->is_member || plan_walk_members(plan) != NIL;
 		if (IsA(plan, MergeJoin) && child == &plan->righttree)
 			own.repositions = !((MergeJoin *) plan)->skip_mark_restore;
 		*child = split(splitter, *child, &own);
 	}
 }
 
+static CustomScan *try_each_wrapper(Splitter *splitter, Plan *plan, int group,
+									const Consumer *consumer)
+{
+	CustomScan *wrapper = NULL;
+
+	if (may_be_compound(splitter, plan, consumer))
+	{
+		wrapper = try_wrap_compound(splitter, plan, consumer, true);
+		if (wrapper == NULL && plan->initPlan != NIL)
+			wrapper = try_wrap_compound(splitter, plan, consumer, false);
+	}
+	if (wrapper == NULL && group > 0)
+		wrapper = try_wrap(splitter, plan, group, consumer, consumer->limits);
+	if (wrapper == NULL && group > 0 && plan_walk_is_table_scan(plan))
+		wrapper = try_wrap_part_of_scan(splitter, plan, group, consumer);
+	return wrapper;
+}
+
 static Plan *split(Splitter *splitter, Plan *plan, const Consumer *consumer)
 {
 	int group = tree_group(splitter, plan);
-	CustomScan *wrapper = NULL;
+	CustomScan *wrapper;
 	ListCell *cell;
 
 	foreach (cell, plan_walk_children(plan))
 	{
 		Plan *child = *(Plan **) lfirst(cell);
 
-		if (plan_walk_is_table_scan(child) && table_group(splitter, (Scan *) child) > 0)
+		if (plan_walk_is_table_scan(child) && tree_group(splitter, child) > 0)
 			reshape_drop_unused_columns(plan, child);
 	}
-	if (group > 0)
-		wrapper = try_wrap(splitter, plan, group, consumer, consumer->limits);
-	if (wrapper == NULL && group > 0 && plan_walk_is_table_scan(plan))
-		wrapper = try_wrap_part_of_scan(splitter, plan, group, consumer);
+	wrapper = try_each_wrapper(splitter, plan, group, consumer);
 	if (wrapper != NULL)
 		return &wrapper->scan.plan;
 	if (plan_walk_is_table_scan(plan))
@@ -317,9 +322,13 @@ static Plan *split(Splitter *splitter, Plan *plan, const Consumer *consumer)
 		splitter->failed |= group > 0 && fragment_node_needs_replica(plan);
 		return plan;
 	}
+	if (splitter->allows_slices && may_be_compound(splitter, plan, consumer))
+		plan = slices_divide(&splitter->scope, plan);
 	if (IsA(plan, Sort) && IsA(outerPlan(plan), Append) && !consumer->repositions &&
-		has_remote_member(splitter, outerPlan(plan)))
+		!splitter->is_in_compound && has_remote_member(splitter, outerPlan(plan)))
 		plan = reshape_sort_each_member((Sort *) plan);
+	if (!splitter->joins_here && plan_walk_is_join(plan))
+		splitter->joins_here = has_remote_scan(splitter, plan);
 	split_children(splitter, plan, consumer);
 	return plan;
 }
@@ -340,20 +349,65 @@ static Bitmapset *add_subquery_params(Bitmapset *params, Plan *plan)
 	return params;
 }
 
-bool split_plan(PlannedStmt *statement, bool is_cursor)
+static Splitter begin_splitting(const PlannedStmt *statement)
 {
-	Splitter splitter = {.range_table = statement->rtable};
-	Consumer top = {.repositions = is_cursor, .may_stop = is_cursor};
-	Consumer subplan = {.may_stop = true};
+	Splitter splitter = {.scope.range_table = statement->rtable};
 	Bitmapset *params = add_subquery_params(NULL, statement->planTree);
 	ListCell *cell;
 
 	foreach (cell, statement->subplans)
 		params = add_subquery_params(params, lfirst(cell));
-	splitter.inputs.subquery_params = params;
+	splitter.scope.inputs.subquery_params = params;
+	foreach (cell, statement->paramExecTypes)
+		if (OidIsValid(lfirst_oid(cell)) && !bms_is_member(foreach_current_index(cell), params))
+			splitter.row_params = bms_add_member(splitter.row_params, foreach_current_index(cell));
+	return splitter;
+}
+
+static bool has_reference_table(const PlannedStmt *statement)
+{
+	ListCell *cell;
+
+	foreach (cell, statement->rtable)
+		if (lfirst_node(RangeTblEntry, cell)->rtekind == RTE_RELATION &&
+			references_can_send(lfirst_node(RangeTblEntry, cell)->relid))
+			return true;
+	return false;
+}
+
+SplitResult split_plan(PlannedStmt *statement, bool is_cursor, bool may_slice)
+{
+	Splitter splitter = begin_splitting(statement);
+	Consumer top = {.repositions = is_cursor, .may_stop = is_cursor};
+	Consumer subplan = {.may_stop = true};
+
+	splitter.scope.subplans = copyObjectImpl(statement->subplans);
+	splitter.allows_compounds = cluster_runs_0_7();
+	splitter.allows_slices = may_slice && has_reference_table(statement);
 	statement->planTree = split(&splitter, statement->planTree, &top);
-	foreach (cell, statement->subplans)
+	/* A subplan's callers have higher IDs. */
+	for (int id = list_length(statement->subplans); id > 0; id--)
+	{
+		ListCell *cell = list_nth_cell(statement->subplans, id - 1);
+
+		splitter.is_in_compound = bms_is_member(id, splitter.sent_subplans);
 		if (lfirst(cell) != NULL)
 			lfirst(cell) = split(&splitter, lfirst(cell), &subplan);
-	return !splitter.failed;
+	}
+	if (splitter.failed)
+		return SPLIT_FAILED;
+	return splitter.joins_here ? SPLIT_JOINS_HERE : SPLIT_COMPLETE;
+}
+
+Plan *split_compound(const PlannedStmt *statement, const CustomScan *wrapper)
+{
+	Splitter splitter = begin_splitting(statement);
+	Consumer consumer = {.may_stop = fragment_of(wrapper).may_stop};
+	Plan *plan;
+
+	splitter.is_in_compound = true;
+	plan = split(&splitter, copyObjectImpl(outerPlan(wrapper)), &consumer);
+	if (splitter.failed)
+		elog(ERROR, "could not split a compound fragment");
+	return plan;
 }

@@ -8,10 +8,19 @@
 
 #include "nodes/plannodes.h"
 
+typedef enum SplitResult
+{
+	SPLIT_FAILED, /* a scan that only a replica can run had to stay here, so the plan is useless */
+	SPLIT_JOINS_HERE, /* the coordinator joins remote rows */
+	SPLIT_COMPLETE
+} SplitResult;
+
 /*
- * Turn the largest possible parts of the plan into fragments (fragment.h). Returns false if a scan
- * that only a replica can run had to stay with the coordinator. The plan is useless then.
+ * Turn the largest possible parts of the plan into fragments (fragment.h). `may_slice` must be false
+ * if the executor may prune shards when it starts.
  */
-extern bool split_plan(PlannedStmt *statement, bool is_cursor);
+extern SplitResult split_plan(PlannedStmt *statement, bool is_cursor, bool may_slice);
+/* A copy of a compound fragment's outer plan, with simple fragments in it. */
+extern Plan *split_compound(const PlannedStmt *statement, const CustomScan *wrapper);
 
 #endif

@@ -132,6 +132,12 @@ static int count_portable_columns(Relation index)
 	return count;
 }
 
+bool index_limits_is_unrestricted(Relation index)
+{
+	return !is_newer_than_snapshot(index) &&
+		   count_portable_columns(index) == IndexRelationGetNumberOfKeyAttributes(index);
+}
+
 static int count_usable_columns(PlannerInfo *root, Oid index_oid)
 {
 	Relation index = index_open(index_oid, NoLock);

@@ -27,6 +27,8 @@ extern Relation index_limits_open(Relation rel, const char *name);
 /* Whether this node has set that index aside, so that another replica should serve the scan. */
 extern bool index_limits_is_set_aside(Relation rel, const char *name);
 
+/* Whether index_limits_restrict() would leave this index as it is. */
+extern bool index_limits_is_unrestricted(Relation index);
 /* Remove the indexes and key columns of a remote table that the plan must not use. */
 extern void index_limits_restrict(PlannerInfo *root, RelOptInfo *rel);
 

@@ -10,6 +10,7 @@
 #include "utils/snapmgr.h"
 
 RemoteViewSource remote_view_source;
+bool (*remote_view_plan_sends_references)(const struct PlannedStmt *statement);
 
 void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot)
 {

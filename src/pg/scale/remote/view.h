@@ -42,14 +42,20 @@ extern void remote_view_put_snapshot(StringInfo out, NdGroupId group, Snapshot s
 /* Whether `node` can show the group under all views that are in use. */
 extern bool remote_view_can_use(NdGroupId group, NdNodeId node);
 
-/* session/read_remote.c provides these two, because it knows the statements. */
+/* session/read_remote.c provides these, because it knows the statements. */
 typedef struct RemoteViewSource
 {
 	void (*encode)(StringInfo request, NdGroupId group, Snapshot snapshot);
 	bool (*can_use)(NdGroupId group, NdNodeId node);
+	/* Raises 40001 if only a branch can show reference tables under this snapshot. */
+	void (*before_local_references)(Snapshot snapshot);
 } RemoteViewSource;
 
 extern RemoteViewSource remote_view_source;
+
+/* references_are_all_sent() of pushdown/references.h. */
+struct PlannedStmt;
+extern bool (*remote_view_plan_sends_references)(const struct PlannedStmt *statement);
 
 extern void remote_view_send_groups(StringInfo out, const Bitmapset *groups);
 extern Bitmapset *remote_view_receive_groups(StringInfo in);
