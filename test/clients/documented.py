@@ -117,8 +117,8 @@ class Programs:
     def _start_haproxy(self, program):
         text = self.adapt("\n".join(blocks("haproxy")), {"timeout check 1s": "timeout check 5s"})
         text = substitute(text, {
-            "bind :5432": "bind 127.0.0.1:%d" % self.ports["haproxy"],
-            "bind :5433": "bind 127.0.0.1:%d" % self.ports["leader"],
+            "bind :5433": "bind 127.0.0.1:%d" % self.ports["haproxy"],
+            "bind :5432": "bind 127.0.0.1:%d" % self.ports["leader"],
             "bind 127.0.0.1:5434": "bind 127.0.0.1:%d" % self.ports["pooler"]})
         self._start_server("haproxy", [program, "-db", "-f", self._write("haproxy.cfg", text)])
 
@@ -188,6 +188,7 @@ class Programs:
         return {"libpq": lambda: self.through("libpq"),
                 "JDBC": lambda: self.through_java("direct"),
                 "HAProxy": lambda: self.through("haproxy"),
+                "HAProxy, leader first": lambda: self.through("leader"),
                 "PgBouncer": lambda: self.through("pgbouncer")}
 
 
@@ -244,3 +245,14 @@ def partition(c, i, others=None):
         yield
     finally:
         neighbors("del")
+
+
+@contextlib.contextmanager
+def hidden(c, i):
+    """Clients cannot reach the node, but the other nodes can."""
+    neighbor = (c.network.address(i), "dev", c.network.bridge)
+    run("ip", "neigh", "replace", *neighbor, "lladdr", UNUSED_MAC, "nud", "permanent")
+    try:
+        yield
+    finally:
+        run("ip", "neigh", "del", *neighbor)

@@ -66,6 +66,41 @@ def the_leader_port_follows_the_leader(c):
         poll("connections reach node %d" % leader, arrives)
 
 
+def await_leader_port(c, node):
+    poll("connections reach node %d" % node, lambda: all(
+        documented.succeeds(lambda: started(c).through("leader")) == node for _ in range(4)))
+
+
+@test
+def the_leader_port_survives_a_failover(c):
+    programs = started(c)
+    for fault in documented.crash, documented.partition:
+        c.lead(1, 2)
+        await_leader_port(c, 2)
+        with programs.connect("leader") as lasting:
+            c.lead(1, 1)
+            await_leader_port(c, 1)
+            with programs.connect("leader") as session:
+                row = session.value("INSERT INTO visit DEFAULT VALUES RETURNING id")
+            with fault(c, 1):
+                poll("another leader", lambda: c.leader(of=2) in (2, 3))
+                await_leader_port(c, c.leader(of=2))
+                with programs.connect("leader") as session:
+                    equal(session.value("SELECT count(*) FROM visit WHERE id = $1", row), "1")
+                equal(programs.visit(lasting), 2)
+        await_all_ready(c)
+
+
+@test
+def the_leader_port_uses_a_backup_if_it_cannot_reach_the_leader(c):
+    c.lead(1, 1)
+    await_leader_port(c, 1)
+    with documented.hidden(c, 1):
+        await_leader_port(c, 2)
+        equal(c.leader(of=2), 1)
+    await_leader_port(c, 1)
+
+
 def drain_under_load(c, clients, victim):
     """Return the number of commits. An error of any client fails the test."""
     done, other = threading.Event(), victim % 3 + 1

@@ -120,10 +120,11 @@ class Site:
     def haproxy(self) -> Iterator[int]:
         """Run the manual's configuration with this cluster's addresses, and yield its port."""
         port = free_ports(1)[0]
-        text = documented.blocks("haproxy")[0]
+        defaults, _, all_nodes = documented.blocks("haproxy")[0].split("\n\n")
+        text = defaults + "\n\n" + all_nodes
         servers = [line + "\n" for line in text.splitlines() if line.split()[:1] == ["server"]]
         text = documented.substitute(text, {
-            "bind :5432": "bind " + ",".join("%s:%d" % (host, port) for host in self.client_hosts),
+            "bind :5433": "bind " + ",".join("%s:%d" % (host, port) for host in self.client_hosts),
             "".join(servers): "".join(documented.substitute(servers[0], {
                 " one ": " node%d " % node, "10.0.0.1": self.c.network.address(node)})
                 for node in self.c)})
