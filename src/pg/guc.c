@@ -207,6 +207,8 @@ static const struct config_enum_entry read_bug_options[] = {
 	{"unfiltered_hash", READ_BUG_UNFILTERED_HASH, false},
 	{"no_wait", READ_BUG_NO_WAIT, false},
 	{"no_confirmation", READ_BUG_NO_CONFIRMATION, false},
+	{"no_recheck", READ_BUG_NO_RECHECK, false},
+	{"unattached_locks", READ_BUG_UNATTACHED_LOCKS, false},
 	{"any_term", READ_BUG_ANY_TERM, false},
 	{"no_expiry", READ_BUG_NO_EXPIRY, false},
 	{NULL, 0, false}

@@ -30,7 +30,7 @@ MAY_USE = {
     "session": {"locks", "capture", REMOTE},
     "retry": {"session", "locks", "capture", REMOTE},
     "largeobject": {"session", "capture"},
-    "sequence": {"session", "capture"},
+    "sequence": {"session", "locks", "capture"},
     "advisory": {"session", "locks"},
     "notify": {"session", "capture"},
     "activity": set(),

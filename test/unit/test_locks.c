@@ -5,6 +5,8 @@
  */
 #include "locks_kit.h"
 
+#include "../../src/core/locks/attach.h"
+
 /* The node of the owner gets a grant for the mode, and the owner ends. */
 static void obtain_grant(LockOwnerId owner, uint8_t mode)
 {
@@ -448,6 +450,79 @@ static void a_lock_can_be_noted_after_a_later_request(void **state)
 	expect("queued 31.1");
 }
 
+/* ---- attached locks ---- */
+
+static const LockAnchor anchor = {.group = 1, .node = 2, .owner = 21, .number = 1};
+static uint64_t attached_index;
+
+static bool attach(uint64_t key)
+{
+	return locks_attach(kit.nodes[1].locks, &anchor, &key, 1, &attached_index);
+}
+
+static void a_value_is_attached_only_if_it_is_free(void **state)
+{
+	(void) state;
+	ask(21, 100, LOCKS_VALUE, 0);
+	ask(31, 5, LOCKS_VALUE, 0);
+	expect("granted 21.1; granted 31.1");
+	assert_false(attach(5));
+	commit(31);
+	assert_true(attach(5));
+	assert_int_equal(attached_index, 1);
+	assert_int_equal(kit.expedited_index, 1);
+}
+
+static void an_attached_lock_ends_with_its_anchor(void **state)
+{
+	(void) state;
+	ask(21, 100, LOCKS_VALUE, 0);
+	assert_false(attach(5));
+	expect("granted 21.1");
+	assert_true(attach(5));
+	ask(31, 5, LOCKS_VALUE, 0);
+	expect("queued 31.1");
+	locks_release(locks_of(21), 1, 21, 1, 1, 0);
+	expect("granted 31.1");
+	assert_false(attach(6));
+}
+
+static void nothing_is_attached_during_another_nodes_grant(void **state)
+{
+	(void) state;
+	obtain_grant(31, LOCKS_VALUE);
+	ask(21, 100, LOCKS_VALUE, 0);
+	kit_run();
+	assert_true(locks_anchor_waits(kit.nodes[1].locks, &anchor));
+	assert_false(attach(5));
+	locks_revoked(locks_of(31), 1, KIT_TABLE, LOCKS_VALUE);
+	kit_run();
+	assert_true(attach(5));
+	obtain_grant(32, LOCKS_VALUE);
+	assert_true(locks_filter_has(&kit.nodes[3].filter, 5));
+	assert_false(attach(6));
+}
+
+static void a_listed_attachment_survives_a_leader_change(void **state)
+{
+	LockRequest request = {.group = 1,
+						   .owner = 21,
+						   .number = 2,
+						   .spec = {.table = KIT_TABLE, .key = 5, .mode = LOCKS_VALUE}};
+
+	(void) state;
+	ask(21, 100, LOCKS_VALUE, 0);
+	expect("granted 21.1");
+	assert_true(attach(5));
+	kit_elect(1, 3);
+	kit_run();
+	assert_false(attach(6));
+	assert_int_equal(locks_note_attached(locks_of(21), &request), ND_OK);
+	kit_run();
+	ask(11, 5, LOCKS_VALUE, 0);
+	expect("queued 11.1");
+}
+
 /* ---- table locks ---- */
 
 static void a_table_lock_visits_every_node(void **state)
@@ -767,6 +842,10 @@ int main(void)
 		KIT_TEST(a_host_can_refuse_a_grant),
 		KIT_TEST(a_lock_that_is_reported_after_its_commit_is_released),
 		KIT_TEST(a_lock_can_be_noted_after_a_later_request),
+		KIT_TEST(a_value_is_attached_only_if_it_is_free),
+		KIT_TEST(an_attached_lock_ends_with_its_anchor),
+		KIT_TEST(nothing_is_attached_during_another_nodes_grant),
+		KIT_TEST(a_listed_attachment_survives_a_leader_change),
 		KIT_TEST(a_table_lock_visits_every_node),
 		KIT_TEST(one_busy_node_refuses_a_nowait_table_lock),
 		KIT_TEST(table_locks_survive_a_leader_change),

@@ -11,6 +11,7 @@
  */
 #include <string.h>
 
+#include "attach.h"
 #include "locks_internal.h"
 
 typedef struct ClientLock
@@ -195,7 +196,7 @@ static uint32_t position_after(const ClientOwner *owner, uint32_t number)
 	return low;
 }
 
-static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
+static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held, bool tells)
 {
 	LockGroup *g = locks__group(locks, request->group);
 	ClientLock lock = {.spec = request->spec,
@@ -223,7 +224,7 @@ static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
 	if (owner->known_count > at)
 		owner->known_count = at;
 	locks->lock_count++;
-	if (held)
+	if (!tells)
 		locks__grants_used(&g->client, lock.spec.table, lock.spec.mode);
 	else
 		tell_lock(&g->client, owner, &owner->locks[at]);
@@ -232,12 +233,17 @@ static NdStatus add_lock(Locks *locks, const LockRequest *request, bool held)
 
 NdStatus locks_ask(Locks *locks, const LockRequest *request)
 {
-	return add_lock(locks, request, false);
+	return add_lock(locks, request, false, true);
 }
 
 NdStatus locks_note(Locks *locks, const LockRequest *request)
 {
-	return add_lock(locks, request, true);
+	return add_lock(locks, request, true, false);
+}
+
+NdStatus locks_note_attached(Locks *locks, const LockRequest *request)
+{
+	return add_lock(locks, request, true, true);
 }
 
 void locks_release(Locks *locks, NdGroupId group, LockOwnerId id, uint32_t first, uint32_t last,

@@ -111,6 +111,11 @@ bool locks__grant_awaited(const Hold *hold)
 	return has_conflicting_grant(hold, hold->grant_serial) && !MUTANT(LOCKS_RECALL_NOT_AWAITED);
 }
 
+bool locks__grant_conflicts(const Hold *hold)
+{
+	return has_conflicting_grant(hold, UINT64_MAX);
+}
+
 void locks__grant_returned(LockSession *session, const LockRecord *record)
 {
 	TableUse *use = locks__table_use(session, record->spec.table, false);
@@ -210,7 +215,7 @@ void locks__grant_offer(const Hold *hold)
 	if (((hold->spec.flags & LOCKS_BATCH) == 0 || stands) &&
 		(use->streak[mode] < STREAK_MIN || !others_are_quiet(hold)))
 		return;
-	if (has_conflicting_grant(hold, UINT64_MAX))
+	if (locks__grant_conflicts(hold))
 		return;
 	/* A filter is expensive to build if other nodes hold many locks. */
 	if (use->offer_tick == server->locks->tick)

@@ -302,6 +302,8 @@ void locks__server_invite(LockServer *server, NdNodeId node);
 LockSession *locks__session_of(const LockServer *server, NdNodeId node);
 /* Puts the record, and has the node's copy of the log brought up to record->value soon. */
 void locks__put_with_index(LockSession *session, const LockRecord *record);
+/* An owner of this session is about to wait for the index. */
+void locks__expedite(LockSession *session, uint64_t index);
 
 /* table.c: holders and waiters */
 /* Adds the lock of an OP_ASK or OP_HELD. Returns false if there is no memory. */
@@ -328,6 +330,8 @@ void locks__grant_note_request(const Hold *hold);
 void locks__grant_recall(Hold *hold);
 /* Is one of those grants still to be returned? */
 bool locks__grant_awaited(const Hold *hold);
+/* Whether other owners can take conflicting locks in the hold's table without asking. */
+bool locks__grant_conflicts(const Hold *hold);
 void locks__grant_offer(const Hold *hold);
 void locks__grant_returned(LockSession *session, const LockRecord *record);
 /* Encodes the keys that other nodes hold or want in a conflicting mode. Returns their number. */

@@ -56,17 +56,22 @@ LockServer *locks__server_create(Locks *locks, NdGroupId group, uint64_t term, N
 	return server;
 }
 
-void locks__put_with_index(LockSession *session, const LockRecord *record)
+void locks__expedite(LockSession *session, uint64_t index)
 {
 	LockServer *server = session->server;
 	Locks *locks = server->locks;
 
-	locks__put(locks, &session->channel, record);
-	if (node_of(session) != locks->config.self && record->value > session->expedited_index)
+	if (node_of(session) != locks->config.self && index > session->expedited_index)
 	{
-		session->expedited_index = record->value;
-		locks->network.expedite(locks->network.ctx, server->group, node_of(session), record->value);
+		session->expedited_index = index;
+		locks->network.expedite(locks->network.ctx, server->group, node_of(session), index);
 	}
+}
+
+void locks__put_with_index(LockSession *session, const LockRecord *record)
+{
+	locks__put(session->server->locks, &session->channel, record);
+	locks__expedite(session, record->value);
 }
 
 /* ---- owners ---- */

@@ -16,6 +16,7 @@
  */
 #include <string.h>
 
+#include "attach.h"
 #include "locks_internal.h"
 
 #define BATCH_MAX 8
@@ -600,6 +601,64 @@ void locks__table_release(Hold *hold, uint64_t index)
 		locks__table_serve(server, table);
 	else if (entry_exists && !MUTANT(LOCKS_RELEASE_WAKES_NOBODY))
 		serve_entry(server, entry);
+}
+
+/* ---- attached locks ---- */
+
+/* Returns NULL unless this node knows the anchor, and can grant locks. */
+static const Hold *find_anchor(Locks *locks, const LockAnchor *anchor)
+{
+	LockGroup *g = locks__group(locks, anchor->group);
+	LockSession *session;
+	LockMapLink *link;
+	TableOwner *owner;
+	const Hold *hold;
+
+	if (g == NULL || g->server == NULL || g->server->paused)
+		return NULL;
+	session = locks__session_of(g->server, anchor->node);
+	if (session == NULL || session->broken ||
+		(link = locks__map_find(&session->owners, anchor->owner)) == NULL)
+		return NULL;
+	owner = LOCKS_ITEM(link, TableOwner, by_id);
+	if (locks__list_empty(&owner->holds))
+		return NULL;
+	hold = LOCKS_ITEM(owner->holds.prev, Hold, in_owner);
+	if (hold->number != anchor->number || hold->spec.mode != LOCKS_VALUE)
+		return NULL;
+	return hold;
+}
+
+bool locks_anchor_waits(Locks *locks, const LockAnchor *anchor)
+{
+	const Hold *hold = find_anchor(locks, anchor);
+
+	return hold != NULL && !hold->held;
+}
+
+bool locks_attach(Locks *locks, const LockAnchor *anchor, const uint64_t *keys, uint32_t count,
+				  uint64_t *index)
+{
+	const Hold *hold = find_anchor(locks, anchor);
+
+	if (hold == NULL || !hold->held || locks__grant_conflicts(hold))
+		return false;
+	for (uint32_t i = 0; i < count; i++)
+		if (locks__map_find(&server_of(hold)->entries, map_key(hold->spec.table, keys[i])) != NULL)
+			return false;
+	*index = 0;
+	for (uint32_t i = 0; i < count; i++)
+	{
+		LockRecord record = {.op = OP_HELD, .number = hold->number, .spec = hold->spec};
+
+		record.spec.key = keys[i];
+		if (!locks__table_add(hold->owner, &record))
+			return false;
+		*index =
+			locks__max(*index, index_to_apply(LOCKS_ITEM(hold->owner->holds.prev, Hold, in_owner)));
+	}
+	locks__expedite(hold->owner->session, *index);
+	return true;
 }
 
 /* ---- waits ---- */

@@ -12,6 +12,8 @@
 
 #include "access/stratnum.h"
 #include "access/table.h"
+#include "catalog/pg_opfamily.h"
+#include "catalog/pg_type.h"
 #include "nodes/plannodes.h"
 #include "optimizer/optimizer.h"
 #include "utils/datum.h"
@@ -74,7 +76,7 @@ static Node *strip_relabel(Node *node)
 	return node;
 }
 
-static bool value_of(Node *node, ParamListInfo params, Datum *value)
+bool row_constant_value(Node *node, ParamListInfo params, Datum *value)
 {
 	node = strip_relabel(node);
 	if (IsA(node, Const))
@@ -101,6 +103,30 @@ static bool have_same_equality(Oid collation, Oid other)
 			get_collation_isdeterministic(collation) && get_collation_isdeterministic(other));
 }
 
+/* Returns false if the other integer type does not have the value. */
+static bool convert_integer(Oid from, Oid to, Datum *value)
+{
+	int64 number;
+
+	if (from == INT2OID)
+		number = DatumGetInt16(*value);
+	else if (from == INT4OID)
+		number = DatumGetInt32(*value);
+	else if (from == INT8OID)
+		number = DatumGetInt64(*value);
+	else
+		return false;
+	if (to == INT2OID && number == (int16) number)
+		*value = Int16GetDatum((int16) number);
+	else if (to == INT4OID && number == (int32) number)
+		*value = Int32GetDatum((int32) number);
+	else if (to == INT8OID)
+		*value = Int64GetDatum(number);
+	else
+		return false;
+	return true;
+}
+
 /* Find a condition "column = value" that uses the index's equality, and return the value. */
 static bool find_equality_value(const List *quals, const KeyColumn *column, ParamListInfo params,
 								Datum *value)
@@ -118,12 +144,15 @@ static bool find_equality_value(const List *quals, const KeyColumn *column, Para
 			get_op_opfamily_strategy(op->opno, column->family) != BTEqualStrategyNumber)
 			continue;
 		op_input_types(op->opno, &left, &right);
-		for (int i = 0; i < 2 && left == right; i++)
+		for (int i = 0; i < 2; i++)
 		{
 			const Var *var = (const Var *) strip_relabel(list_nth(op->args, i));
 
 			if (IsA(var, Var) && var->varattno == column->attnum &&
-				value_of(list_nth(op->args, 1 - i), params, value))
+				row_constant_value(list_nth(op->args, 1 - i), params, value) &&
+				(left == right ||
+				 (column->family == INTEGER_BTREE_FAM_OID &&
+				  convert_integer(i == 0 ? right : left, i == 0 ? left : right, value))))
 				return true;
 		}
 	}

@@ -26,4 +26,7 @@ extern Oid row_locked_table(const PlannedStmt *plan, LockTupleMode *mode);
 /* For that table: the hash of the row's key. False if the row cannot be locked in advance. */
 extern bool row_key_hash(const QueryDesc *query, Relation rel, uint64 *hash);
 
+/* The value of a constant or of a client's parameter. False for anything else, and for a null. */
+extern bool row_constant_value(Node *node, ParamListInfo params, Datum *value);
+
 #endif

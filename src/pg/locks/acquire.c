@@ -167,6 +167,15 @@ static void await_reply(const LockWanted *wanted, uint32 number, LockReply *repl
 	lock_waiting_end();
 }
 
+bool lock_acquire_await_index(NdGroupId group, uint64 index)
+{
+	if (nodedb_watermark(group) >= index)
+		return true;
+	/* A grant's index can be newer than what the applier has been woken for. */
+	database_workers_wake_next_applier();
+	return wait_watermark_briefly(group, index, LAG_MS);
+}
+
 /* Returns false if the node lags: then the lock is released, and has to be taken again. */
 static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 {
@@ -176,11 +185,7 @@ static bool apply_or_release(NdGroupId group, uint64 index, uint32 number)
 		row_cache_note_lock_index(group, index);
 		return true;
 	}
-	if (nodedb_watermark(group) >= index)
-		return true;
-	/* A grant's index can be newer than what the applier has been woken for. */
-	database_workers_wake_next_applier();
-	if (wait_watermark_briefly(group, index, LAG_MS))
+	if (lock_acquire_await_index(group, index))
 		return true;
 	lock_owner_release(number, number);
 	wait_watermark(group, index, nodedb_commit_timeout);

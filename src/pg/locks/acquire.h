@@ -30,6 +30,8 @@ extern uint32 lock_acquire_begin(const LockWanted *wanted);
 extern void lock_acquire_finish(const LockWanted *wanted, uint32 *number);
 /* For the rest of the client's statement, each request for a remote lock asks for a table grant. */
 extern void lock_acquire_expect_many(void);
+/* Waits for a new lock's index in a local group. If the node lags, it returns false soon. */
+extern bool lock_acquire_await_index(NdGroupId group, uint64 index);
 /* Before the proposal, for nodedb.row_locks = off. Raises 40001 if another node has a lock. */
 extern void lock_acquire_deferred(void);
 /* At the end of the transaction. */

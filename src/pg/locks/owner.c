@@ -246,6 +246,13 @@ uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec, bool keeps_grant)
 	return event.number;
 }
 
+void lock_owner_take_attached(NdGroupId group, const LockSpec *spec)
+{
+	LockEvent event = list_lock(LOCK_EVENT_ATTACHED, group, spec);
+
+	lock_events_push(&event);
+}
+
 uint32 lock_owner_defer(NdGroupId group, const LockSpec *spec, Oid relid)
 {
 	uint32 number = list_lock(LOCK_EVENT_NOTE, group, spec).number;

@@ -35,6 +35,8 @@ extern uint32 lock_owner_take_granted(NdGroupId group, const LockSpec *spec, uin
  * `keeps_grant`, a table grant that comes with the lock is kept briefly even if it is recalled.
  */
 extern uint32 lock_owner_ask(NdGroupId group, const LockSpec *spec, bool keeps_grant);
+/* Takes a lock that the leader has attached to an earlier one (core/locks/attach.h). */
+extern void lock_owner_take_attached(NdGroupId group, const LockSpec *spec);
 /* Only lists the lock, for lock_owner_each_deferred(). */
 extern uint32 lock_owner_defer(NdGroupId group, const LockSpec *spec, Oid relid);
 extern void lock_owner_each_deferred(void (*visit)(NdGroupId, const LockSpec *, Oid relid));

@@ -25,12 +25,14 @@
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/write_queue.h"
+#include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
@@ -456,6 +458,13 @@ void row_locks_before_delete(Relation rel, ItemPointer tid)
 	end_call(&call);
 }
 
+/* Either no other transaction can see such a row, or this one has locked it to update it. */
+static bool is_own_row(const RowCall *call, ItemPointer tid)
+{
+	return call->current && call->info->identity != NULL && !row_storage_is_remote(call->rel) &&
+		   row_locks_is_own_version(call->rel, tid);
+}
+
 bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, LockWaitPolicy policy)
 {
 	RowCall call;
@@ -468,8 +477,10 @@ bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, Lo
 	}
 	begin_call(&call, rel);
 	read_version(&call, tid);
+	if (mode == LockTupleKeyShare && is_own_row(&call, tid))
+		row_locks_settle();
 	/* KEY SHARE succeeds on an outdated version if the updates have kept the key. */
-	if (call.current || (call.values != NULL && mode == LockTupleKeyShare))
+	else if (call.current || (call.values != NULL && mode == LockTupleKeyShare))
 		available = lock_row(&call, tid, mode, policy);
 	else if (call.values != NULL)
 		remember_row(rel, tid, mode);
@@ -497,6 +508,10 @@ void row_locks_prefetch(QueryDesc *query)
 		ActivePortal->name[0] != '\0')
 		return;
 	entry = relation_entry(relid);
+	/* A foreign key check takes no round here (session/read_parent.c). */
+	if (mode == LockTupleKeyShare && InNoForceRLSOperation() &&
+		!replicas_group_is_remote(entry->group))
+		return;
 	/*
 	 * With a grant there is no round trip to save. If it is for a stronger mode, transactions tend
 	 * to have locked the row in that mode already, so the node never gets one for this mode.

@@ -32,6 +32,7 @@ typedef enum LockEventKind
 {
 	LOCK_EVENT_ASK, /* value: 1 if a table grant for it is kept briefly after a recall */
 	LOCK_EVENT_NOTE,
+	LOCK_EVENT_ATTACHED,
 	LOCK_EVENT_RELEASE,	   /* number to last; value: a token, or 0 */
 	LOCK_EVENT_COMMITTING, /* value: the counter of the transaction id */
 	LOCK_EVENT_COMMITTED,  /* in a remote group; value: 1 if it is urgent */

@@ -9,6 +9,8 @@
  */
 #include "worker.h"
 
+#include "lock_host.h"
+
 #include "call/commands.h"
 #include "state/worker/database_builders.h"
 #include "state/worker/workers.h"
@@ -148,6 +150,7 @@ bool calls_turn(uint64 now_ms)
 	bool is_behind;
 
 	mailbox_collect(collect_call);
+	lock_host_take_events(); /* a call must not overtake its anchor (locks/drawn.c) */
 	if (had_job)
 		follow_job(now_ms);
 	is_behind = node_calls_work(calls);

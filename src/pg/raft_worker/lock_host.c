@@ -11,6 +11,7 @@
 
 #include "worker.h"
 
+#include "locks/drawn.h"
 #include "node/lock_service.h"
 
 #include "miscadmin.h"
@@ -262,6 +263,9 @@ static void take_event(uint32 slot, const LockEvent *event)
 		case LOCK_EVENT_NOTE:
 			(void) locks_note(lock_service, &request);
 			break;
+		case LOCK_EVENT_ATTACHED:
+			(void) locks_note_attached(lock_service, &request);
+			break;
 		case LOCK_EVENT_RELEASE:
 			if (event->last == UINT32_MAX)
 				end_batches_of(event->owner);
@@ -353,6 +357,7 @@ static bool return_grants(void)
 		revoked_count--;
 		locks_revoked(lock_service, grant->group, grant->table, grant->mode);
 	}
+	SetLatch(MyLatch); /* a call may be waiting for its anchor (locks/drawn.c) */
 	return true;
 }
 
@@ -390,4 +395,5 @@ void lock_host_start(void)
 
 	if (node_start_locks(rw.node, &host, &lock_service) != ND_OK)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
+	drawn_locks_service = lock_service;
 }

@@ -31,6 +31,7 @@
 static int depth = 0;			   /* of nested statements */
 static uint64 listed_rows = 0;	   /* length of the VALUES list of a top-level INSERT, or 0 */
 static SequenceInfo *drawn = NULL; /* list of the sequences that the statement has drawn from */
+static const QueryDesc *running = NULL; /* the innermost plan that is being run */
 
 bool ordered_is_available(void)
 {
@@ -45,9 +46,9 @@ bool ordered_applies(const SequenceInfo *info)
 
 /* ---- requests ---- */
 
-static void call_holder(const HolderRequest *request, HolderReply *reply)
+static void call_holder(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply)
 {
-	if (relay_call(request, reply))
+	if (relay_call(request, locks, reply))
 		return;
 	check_applying();
 	ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
@@ -80,7 +81,7 @@ static void call_current_holder(HolderOperation operation, const SequenceName *s
 	HolderRequest request = {
 		.sequence = *sequence, .operation = operation, .index = nodedb_watermark(HOLDER_GROUP)};
 
-	call_holder(&request, reply);
+	call_holder(&request, NULL, reply);
 }
 
 /* ---- batches ---- */
@@ -100,13 +101,19 @@ static HolderRequest surrender_batch(Batch *batch)
 static bool batch_is_current(const SequenceInfo *info)
 {
 	return info->batch.lookups == info->lookups &&
-		   !TimestampDifferenceExceeds(info->batch.received_at, GetCurrentTimestamp(),
-									   BATCH_AGE_MS);
+		   (info->batch.is_locked ||
+			!TimestampDifferenceExceeds(info->batch.received_at, GetCurrentTimestamp(),
+										BATCH_AGE_MS));
+}
+
+static bool lists_more_rows(const Batch *batch)
+{
+	return depth == 1 && batch->used < listed_rows;
 }
 
 static uint64 next_batch_size(const Batch *batch)
 {
-	if (depth == 1 && batch->used < listed_rows)
+	if (lists_more_rows(batch))
 		return listed_rows - batch->used;
 	if (depth == 0 || batch->used < SINGLE_VALUES)
 		return 1;
@@ -119,20 +126,24 @@ static bool fetch_batch(SequenceInfo *info)
 	Batch *batch = &info->batch;
 	HolderRequest request;
 	HolderReply reply;
+	DrawnLocks locks = {0};
 
 	if (batch->values.left > 0)
 	{
 		/* The batch is too old, or the sequence has changed. Continue with a smaller one. */
 		batch->used = (batch->size - batch->values.left) / 2;
 		request = surrender_batch(batch);
-		(void) relay_call(&request, &reply);
+		(void) relay_call(&request, NULL, &reply);
 	}
 	batch->sequence = holder_name(info->schema, info->name);
 	request = (HolderRequest){.sequence = batch->sequence,
 							  .operation = HOLDER_DRAW,
 							  .index = info->index,
 							  .wanted = next_batch_size(batch)};
-	call_holder(&request, &reply);
+	if (running != NULL && (request.wanted == 1 || lists_more_rows(batch)))
+		drawn_locks_begin(running, info->oid, request.wanted, &locks);
+	call_holder(&request, &locks, &reply);
+	drawn_locks_finish(&locks, &reply.values);
 
 	wait_until_applied(reply.index);
 	LockRelationOid(info->oid, RowExclusiveLock);
@@ -141,11 +152,15 @@ static bool fetch_batch(SequenceInfo *info)
 	if (info_get(info->oid) == NULL || !info->replicated ||
 		strcmp(info->schema, request.sequence.schema) != 0 ||
 		strcmp(info->name, request.sequence.name) != 0)
+	{
+		drawn_locks_release(&locks);
 		return false;
+	}
 	if (reply.sqlstate != 0)
 		ereport(ERROR, (errcode(reply.sqlstate), errmsg_internal("%s", reply.message),
 						reply.hint[0] != '\0' ? errhint("%s", reply.hint) : 0));
 	batch->values = reply.values;
+	batch->is_locked = locks.attached;
 	batch->size = reply.values.left;
 	batch->receipt = reply.receipt;
 	batch->lookups = info->lookups;
@@ -185,7 +200,7 @@ static void give_back_batches(bool waits)
 		batch->listed = false;
 		batch->used = 0;
 		if (request.unused > 0 && waits)
-			(void) relay_call(&request, &reply);
+			(void) relay_call(&request, NULL, &reply);
 		else if (request.unused > 0)
 			relay_send(&request);
 	}
@@ -272,15 +287,19 @@ static uint64 count_listed_rows(const PlannedStmt *statement)
 
 void ordered_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
+	const QueryDesc *outer = running;
+
 	if (depth == 0)
 		listed_rows = count_listed_rows(query->plannedstmt);
 	ordered_enter_statement();
+	running = query;
 	PG_TRY();
 	{
 		executor_next(query, call);
 	}
 	PG_FINALLY();
 	{
+		running = outer;
 		ordered_leave_statement();
 	}
 	PG_END_TRY();

@@ -10,6 +10,8 @@
  *            u64 receipt number, u8 has position, u64 last, u8 called, u32 SQLSTATE,
  *            string message, string hint
  *
+ * From release 0.7 on, the fields of locks/drawn.c can follow.
+ *
  * A request that runs again on the next leader only leaves a gap.
  */
 #include "sequence_internal.h"
@@ -102,24 +104,34 @@ CallStatus relay_serve(CallRequest *call, NdBuf *buf)
 {
 	HolderRequest request;
 	HolderReply reply;
+	DrawnLocks locks;
 	CallStatus status;
 
 	if (!read_request(&call->body, &request))
 		return CALL_UNSUPPORTED;
+	if (!drawn_locks_receive(call, &locks))
+		return CALL_LATER;
 	status = holder_serve(&request, &call->progress, &reply);
-	if (status == CALL_OK)
-		put_reply(buf, &reply);
-	return status;
+	if (status != CALL_OK)
+		return status;
+	put_reply(buf, &reply);
+	drawn_locks_serve(&locks, &reply.values, buf);
+	return CALL_OK;
 }
 
 /* Returns true if this node is the holder and could answer at once. */
-static bool serve_or_encode(const HolderRequest *request, HolderReply *reply)
+static bool serve_or_encode(const HolderRequest *request, const DrawnLocks *locks,
+							HolderReply *reply)
 {
 	uint64 awaited = 0;
+	NdBuf *body;
 
 	if (holder_serve(request, &awaited, reply) == CALL_OK)
 		return true;
-	put_request(mailbox_begin(), request);
+	body = mailbox_begin();
+	put_request(body, request);
+	if (locks != NULL)
+		drawn_locks_put_request(body, locks);
 	return false;
 }
 
@@ -127,16 +139,21 @@ void relay_send(const HolderRequest *request)
 {
 	HolderReply reply;
 
-	if (!serve_or_encode(request, &reply))
+	if (!serve_or_encode(request, NULL, &reply))
 		mailbox_send((NodeCall){.command = CALL_SEQUENCE, .group = HOLDER_GROUP});
 }
 
-bool relay_call(const HolderRequest *request, HolderReply *reply)
+bool relay_call(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply)
 {
 	NodeCall call = {
 		.command = CALL_SEQUENCE, .group = HOLDER_GROUP, .timeout_ms = nodedb_commit_timeout};
 	NdReader body;
 
-	return serve_or_encode(request, reply) ||
-		   (mailbox_call(call, false, &body) == NULL && read_reply(&body, reply));
+	if (serve_or_encode(request, locks, reply))
+		return true;
+	if (mailbox_call(call, false, &body) != NULL || !read_reply(&body, reply))
+		return false;
+	if (locks != NULL)
+		drawn_locks_read_reply(&body, locks);
+	return true;
 }

@@ -5,6 +5,7 @@
 #define NODEDB_SEQUENCE_INTERNAL_H
 
 #include "state/commit/sequence_holder.h"
+#include "locks/drawn.h"
 #include "sequence.h"
 
 #include "access/xact.h"
@@ -53,6 +54,7 @@ typedef struct Batch
 	uint64		used;			/* values that the statement has drawn recently */
 	bool		listed;			/* in the list of sequences that the statement has drawn from */
 	struct SequenceInfo *next;	/* in that list */
+	bool		is_locked;		/* the transaction has locked the values, so it keeps them however old they get */
 } Batch;
 
 /* A lease, or the end of all leases, that takes effect when its transaction commits (staged.c). */
@@ -168,8 +170,8 @@ extern int	holder_asks(Ask *asks, int max);
 extern void holder_fail(const Ask *ask, const ErrorData *error);
 
 /* ---- relay.c: a backend's request to the holder ---- */
-/* Returns false after nodedb.commit_timeout. */
-extern bool relay_call(const HolderRequest *request, HolderReply *reply);
+/* Returns false after nodedb.commit_timeout. `locks` may be NULL. */
+extern bool relay_call(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply);
 /* Send a request once, without waiting. This raises no error. */
 extern void relay_send(const HolderRequest *request);
 

@@ -13,6 +13,7 @@
  * gets 40001.
  * SELECT 1, the plain INSERT of VALUES, and in READ COMMITTED catalogues and local tables wait for nothing; nor do most changes of one row where this node leads
  * its group (read_change.c), and a SELECT of the row that its transaction has just changed (read_own.c).
+ * A foreign key check waits only if it finds no parent (read_parent.c).
  * A wait need not include a round if the transaction has taken one (read_rounds.c).
  * Where groups can be remote, read_partial.c decides first, and uses the rules above for local groups.
  *
@@ -386,8 +387,10 @@ read_before_statement(QueryDesc *query, bool must_read)
 		is_new_enough(query, &groups))
 		return;
 	renewable = read_is_renewable(query);
-	if (read_change_is_early(query, must_read || !renewable) || (!must_read && renewable && read_own_suffices(query)))
+	if (read_change_is_early(query, must_read || !renewable) || (!must_read && renewable && (read_own_suffices(query) || read_parent_is_early(query))))
 		return;
+	if (renewable)
+		read_own_note_lock(query);
 	if (!renewable)
 	{
 		/* Nested under the snapshot of an outer query that has waited, in an earlier message (Bind, then Execute): it reads what that one reads. */
@@ -584,6 +587,7 @@ before_executor(QueryDesc *query, bool must_read)
 void
 read_before_executor(QueryDesc *query)
 {
+	read_own_starting(query);
 	before_executor(query, false);
 }
 
@@ -730,11 +734,11 @@ continue_receiving(DestReceiver *self, int operation, TupleDesc columns)
 
 /*
  * At level "transaction", a foreign key check that has found no row may have missed one that another
- * node committed after the transaction's round. It runs again after a new round. So does a check in a
- * reference table at every strong level, because it has not waited at all.
+ * node committed after the transaction's round. It runs again after a new round. So does a check that has
+ * not waited at all (`is_early`): one in a reference table, or one that relies on its lock (read_parent.c).
  */
 static void
-repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call)
+repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call, bool is_early)
 {
 	DestReceiver dest;
 	ReadGroups	groups;
@@ -746,7 +750,7 @@ repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call)
 		!read_plan_groups(query, &groups))
 		return;
 	read_rounds_expire_earlier();
-	if (!OidIsValid(writeset_checked_reference) && read_rounds_cover(&groups))
+	if (!is_early && read_rounds_cover(&groups))
 		return;
 	/* SPI's receiver has no state of its own, and must not be started twice. */
 	dest = *query->dest;
@@ -793,6 +797,7 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	ScanCover	outer = tableam_scan_cover;
 	Oid			outer_reference = writeset_checked_reference;
+	bool		is_early_check = read_parent_runs_early(query);
 
 	if (read_again_due(query))
 		read_again(query);
@@ -804,8 +809,9 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 		run_insert(query, call);
 	else
 		executor_next(query, call);
-	if (nodedb_read_consistency == READ_TRANSACTION || (nodedb_read_consistency >= READ_STRONG && OidIsValid(writeset_checked_reference)))
-		repeat_foreign_key_check(query, call);
+	is_early_check |= nodedb_read_consistency >= READ_STRONG && OidIsValid(writeset_checked_reference);
+	if (is_early_check || nodedb_read_consistency == READ_TRANSACTION)
+		repeat_foreign_key_check(query, call, is_early_check);
 	writeset_checked_reference = outer_reference;
 	tableam_scan_cover = outer;
 	read_own_ran(query);

@@ -197,10 +197,23 @@ extern void read_change_hide_changed_rows(QueryDesc *query);
 /* In PG_CATCH(), of such a statement. ereports 40001 when the error may come of an old row, or that nobody can say so; else it is to be thrown again. */
 extern void read_change_failed(void);
 
+/* ---- read_parent.c ---- */
+
+/* READ COMMITTED: whether this query is a foreign key check that may run without waiting. */
+extern bool read_parent_is_early(const QueryDesc *query);
+/* Call this once, when a query runs. Returns true if it is such a check. */
+extern bool read_parent_runs_early(const QueryDesc *query);
+
 /* ---- read_own.c ---- */
 
+/* READ COMMITTED: this statement waits. If it then locks one row against updates, remember the row. */
+extern void read_own_note_lock(const QueryDesc *query);
+/* Whether that row, or the row last changed after a wait, has this key. */
+extern bool read_own_holds(Oid relid, const StringInfoData *key);
 /* This statement of a block is about to change the row with this key. term: as whose leader it does not wait; 0: it waits. */
 extern void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key, NdGroupId group, uint64 term);
+/* Before every statement, which may have the address of one that never ran. */
+extern void read_own_starting(const QueryDesc *query);
 /* Behind the run of every statement. */
 extern void read_own_ran(const QueryDesc *query);
 /* READ COMMITTED: does this statement read nothing but that row? Then it has waited for all that it has to. */

@@ -11,15 +11,21 @@
  * applied. If the session also read back its previous change to this table, it starts the round
  * when the change begins, so the round has usually finished before the SELECT.
  *
+ * A row that SELECT FOR UPDATE has locked after a wait is current too, which read_change.c uses.
+ * Reading it again still waits, because a transaction that only locks is not certified.
+ *
  * Invariants:
- * 1. No value of the row is returned until a round that began after the change was sent has ended.
+ * 1. No value of the row is returned until a round has ended that began after the client sent the
+ *    statement that locked the row.
  * 2. The change found the row, and cannot be undone without aborting the transaction.
  */
 #include "read_internal.h"
 
 #include "capture/row.h"
+#include "capture/writeset.h"
 #include "state/commit/read_index.h"
 
+#include "access/xact.h"
 #include "storage/proc.h"
 
 #define KEY_BYTES_MAX 256 /* rows with longer keys get no shortcut */
@@ -30,6 +36,7 @@ static struct
 	LocalTransactionId lxid;
 	const QueryDesc *query; /* until it has run */
 	bool found;
+	bool only_locked;
 	bool read; /* the transaction has read the row back */
 	Oid relid;
 	NdGroupId group;
@@ -63,7 +70,7 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 		read_last = own.relid;
 	else if (own.relid == read_last)
 		read_last = InvalidOid;
-	own.found = own.read = false;
+	own.found = own.read = own.only_locked = false;
 	own.query = NULL;
 	if (key->len > KEY_BYTES_MAX)
 		return;
@@ -83,12 +90,47 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 		read_index_ask(&own.request, group + 1, false, bms_make_singleton((int) group));
 }
 
+void read_own_note_lock(const QueryDesc *query)
+{
+	LockTupleMode mode;
+	StringInfoData key;
+	Oid relid;
+
+	/* The rollback of a subtransaction would release the lock. */
+	if (query->operation != CMD_SELECT || nodedb_read_consistency < READ_STRONG ||
+		!IsTransactionBlock() || IsSubTransaction())
+		return;
+	relid = row_locked_table(query->plannedstmt, &mode);
+	if (!OidIsValid(relid) || mode < LockTupleNoKeyExclusive || !row_key(query, relid, &key))
+		return;
+	read_own_begin(query, relid, &key, writeset_group(relid), 0);
+	own.only_locked = true;
+}
+
+static bool has_key(const StringInfoData *key)
+{
+	return key->len == own.key_len && memcmp(key->data, own.key, key->len) == 0;
+}
+
+bool read_own_holds(Oid relid, const StringInfoData *key)
+{
+	return own.found && own.lxid == pg_lxid(MyProc) && own.term == 0 && own.relid == relid &&
+		   has_key(key);
+}
+
+void read_own_starting(const QueryDesc *query)
+{
+	if (own.query == query)
+		own.query = NULL;
+}
+
 void read_own_ran(const QueryDesc *query)
 {
 	if (own.query != query)
 		return;
 	own.query = NULL; /* another query may reuse the address */
-	own.found = own.lxid == pg_lxid(MyProc) && query->estate->es_processed == 1;
+	own.found =
+		own.lxid == pg_lxid(MyProc) && query->estate->es_processed == 1 && !IsSubTransaction();
 }
 
 static bool reads_the_row(const QueryDesc *query)
@@ -99,13 +141,12 @@ static bool reads_the_row(const QueryDesc *query)
 	return plan->commandType == CMD_SELECT && plan->subplans == NIL &&
 		   list_length(plan->rtable) == 1 &&
 		   linitial_node(RangeTblEntry, plan->rtable)->relid == own.relid &&
-		   row_key(query, own.relid, &key) && key.len == own.key_len &&
-		   memcmp(key.data, own.key, key.len) == 0;
+		   row_key(query, own.relid, &key) && has_key(&key);
 }
 
 bool read_own_suffices(const QueryDesc *query)
 {
-	if (!own.found || own.lxid != pg_lxid(MyProc) || !reads_the_row(query))
+	if (!own.found || own.only_locked || own.lxid != pg_lxid(MyProc) || !reads_the_row(query))
 		return false;
 	own.read = true;
 	session_check_doomed();

@@ -26,6 +26,8 @@ typedef enum ReadBug
 	READ_BUG_UNFILTERED_HASH, /* a hashed scan loses the conditions that it cannot send */
 	READ_BUG_NO_WAIT,
 	READ_BUG_NO_CONFIRMATION,
+	READ_BUG_NO_RECHECK,
+	READ_BUG_UNATTACHED_LOCKS,
 	READ_BUG_ANY_TERM,
 	READ_BUG_NO_EXPIRY
 } ReadBug;
