@@ -213,6 +213,55 @@ def a_subquery_on_all_shards_stops_asking_for_each_row(c):
         assert "Hash Join" not in pair.plan(PROBES)
 
 
+def generate_subquery(rng, outer):
+    """An integer expression. `outer` are the aliases that it may refer to."""
+    own, value = f"q{len(outer)}", rng.choice([alias + ".k" for alias in outer] + ["3", "$1"])
+    if len(outer) > 2 or (len(outer) > 1 and rng.random() < 0.5):
+        return value
+    table = rng.choice(["kind", "(SELECT * FROM memo WHERE t = 7 AND id < 1100)",
+                        "(SELECT * FROM task WHERE t = 7 ORDER BY id LIMIT 4)"])
+    inner = generate_subquery(rng, outer + [own])
+    source = f"FROM {table} {own} WHERE {own}.k {rng.choice('<=>')} {inner}"
+    return rng.choice([
+        f"(SELECT max({own}.k) {source})", f"(EXISTS (SELECT {source}))::int",
+        f"({value} IN (SELECT {own}.n {source}))::int",
+        f"(({value}, 1) <= ALL (SELECT {own}.k, {own}.n {source}))::int",
+        f"coalesce(nullif({value}, 3), (SELECT {own}.n {source} ORDER BY 1 LIMIT 1))",
+        f"(WITH w AS MATERIALIZED (SELECT {own}.n {source}) SELECT min(n) FROM w)"])
+
+
+def compare_subqueries(c, seeds):
+    with Pair(c) as pair:
+        pair.run("SET plan_cache_mode = force_generic_plan")
+        for seed in seeds:
+            rng = random.Random(seed)
+            column, bound = (generate_subquery(rng, ["a"]) for _ in range(2))
+            rows = rng.choice(["t = 7 AND id < 600", "t = $1 AND id < 600", "id < 6"])
+            query = f"SELECT id, {column} FROM task a WHERE {rows} AND k >= {bound} ORDER BY 2, 1"
+            execute = "EXECUTE q (7) -- " + query
+            pair.run("DEALLOCATE ALL; PREPARE q (int) AS " + query, execute)
+            pair.plan(execute)
+            pair.run("BEGIN; DELETE FROM kind WHERE k = 2", execute, "ROLLBACK")
+
+
+@test
+def generated_subqueries_match_plain_tables(c):
+    compare_subqueries(c, range(40))
+
+
+@long_test
+def many_generated_subqueries_match_plain_tables(c):
+    compare_subqueries(c, range(40, 400))
+
+
+@test
+def a_subquery_follows_its_outer_row_at_the_coordinator(c):
+    with Pair(c) as pair:
+        pair.run("PREPARE q AS SELECT (SELECT id FROM memo WHERE t = 7 AND id ="
+                 " (SELECT 507 + k * 100 FROM kind WHERE k = g)) FROM generate_series(1, 4) g",
+                 "EXECUTE q", "BEGIN; DELETE FROM kind WHERE k = 2", "EXECUTE q", "ROLLBACK")
+
+
 def generate_join(rng):
     """Two sharded tables and two reference tables, joined in any order and manner."""
     def condition(new, old):
