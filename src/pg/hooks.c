@@ -14,6 +14,7 @@
 #include "hooks.h"
 
 #include "scale/remote/write_queue.h"
+#include "scale/tenant/tenant.h"
 #include "state/member/conversion.h"
 #include "shmem.h"
 
@@ -101,6 +102,8 @@ static ExecutorRow outer_executor_rows[] = {
 	{parallel_applier_executor_start},
 	/* Runs the whole statement again, so it must enclose everything that a session runs. */
 	{retry_executor_start, retry_executor_run, retry_executor_finish, retry_executor_end},
+	/* Replaces a template with the plan for the tenant's shard, which all later rows must see. */
+	{tenant_executor_start, tenant_executor_run, NULL, tenant_executor_end},
 	/* Tells the catalog writes of queries from those of commands. */
 	{catalog_guard_executor_start, catalog_guard_executor_run, catalog_guard_executor_finish},
 	/* Refuses reads of replicated data on a witness. */
@@ -140,6 +143,7 @@ static ExecutorRow inner_executor_rows[] = {
 };
 
 static PlannerHook *const inner_planner_rows[] = {
+	tenant_plan,			/* plans one shard, and runs the rest again for each other one */
 	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
 	extension_queries_plan, /* keeps the roles that an extension's script reads unchanged */
 	xids_plan,				/* reports statements that rely on transaction IDs across nodes */
@@ -209,6 +213,7 @@ static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, Re
 {
 	if (earlier.relation_info != NULL)
 		earlier.relation_info(root, relid, is_parent, rel);
+	tenant_relation_info(root, relid, is_parent, rel);		/* prunes the other shards */
 	index_aside_relation_info(root, relid, is_parent, rel); /* hides indexes that are set aside */
 	remote_relation_info(root, relid, is_parent, rel);		/* limits scans of remote tables */
 	pushdown_relation_info(root, relid, is_parent, rel);	/* enables partitionwise plans */

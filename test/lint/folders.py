@@ -15,6 +15,7 @@ import subprocess
 import postgres
 
 BASE = ""
+TENANT = "scale/tenant"
 REMOTE, PUSHDOWN, BRANCH, MOVES = ("scale/" + name for name in ("remote", "pushdown", "branch",
                                                                 "moves"))
 COPY, COMPARE, REPAIR, ADOPTION = ("operate/" + name for name in ("copy", "compare", "repair",
@@ -25,9 +26,10 @@ MAY_USE = {
     BASE: set(),
     "capture": set(),
     REMOTE: {"capture"},
-    PUSHDOWN: {REMOTE, "capture"},
+    TENANT: set(),
+    PUSHDOWN: {TENANT, REMOTE, "capture"},
     "locks": {REMOTE, "capture"},
-    "session": {"locks", "capture", REMOTE},
+    "session": {"locks", "capture", REMOTE, TENANT},
     "retry": {"session", "locks", "capture", REMOTE},
     "largeobject": {"session", "capture"},
     "sequence": {"session", "locks", "capture"},

@@ -226,24 +226,29 @@ def a_failover_during_an_upsert_keeps_the_constraints(c):
         make(c, "DROP TABLE seat")
 
 
-@test
-def repeated_fragments_show_one_state(c):
+def read_while_branch_is_lost(c, settings):
     """The branch is lost when it has answered for all of group 3, and for a part of group 2."""
     prepare(c)
     event = "remote-replied"
+    ends_bundle = "id::text <> '%s'" % ("x" * 65536)
     with Sessions(c) as s:
-        t = s.on(HERE, f"SET nodedb.stop_at = '{event}'")
-        t.connection.send("SELECT sum(n) FROM a WHERE id <= 50 UNION ALL SELECT sum(n) FROM b"
+        t = s.on(HERE, f"SET nodedb.stop_at = '{event}'; SET work_mem = 64; {settings}")
+        t.connection.send("SELECT sum(n) FROM a WHERE id <= 50"
+                          f" UNION ALL SELECT sum(n) FROM b WHERE {ends_bundle}"
                           " UNION ALL SELECT sum(n) FROM a WHERE id > 50")
-        stopped(c, HERE, event)
-        release(c, HERE, event)
         stopped(c, HERE, event)
         lose_branch(c, t)
         c.execute(2, "UPDATE a SET n = 1 WHERE id = 1; UPDATE b SET n = -1 WHERE id = 1")
         release(c, HERE, event)
         stopped(c, HERE, event)
         release(c, HERE, event)
-        equal(t.result(), [("1",), ("-1",), ("0",)])
+        return t.result()
+
+
+@test
+def repeated_fragments_show_one_state(c):
+    equal(read_while_branch_is_lost(c, ""), [("1",), ("-1",), ("0",)])
+    fails("40001", read_while_branch_is_lost, c, "SET nodedb.debug_read_bug = partial_repeat")
 
 
 @test

@@ -32,15 +32,26 @@ Oid row_wanted_table(const PlannedStmt *plan)
 			   : InvalidOid;
 }
 
+/* A plan for one tenant can have an unused entry before its shard (scale/tenant/prune.c). */
+static int count_used_entries(const PlannedStmt *plan)
+{
+	int count = list_length(plan->rtable);
+
+	return count == 3 && lsecond_node(RangeTblEntry, plan->rtable)->rtekind == RTE_RESULT &&
+				   lsecond_node(RangeTblEntry, plan->rtable)->self_reference
+			   ? 2
+			   : count;
+}
+
 /* Whether the plan's tables are a partitioned table and the only partition that was not pruned. */
 static bool scans_one_remote_shard(const PlannedStmt *plan)
 {
 	const RangeTblEntry *shard;
 
-	if (list_length(plan->rtable) != 2 || list_length(plan->appendRelations) != 1 ||
+	if (count_used_entries(plan) != 2 || list_length(plan->appendRelations) != 1 ||
 		linitial_node(RangeTblEntry, plan->rtable)->relkind != RELKIND_PARTITIONED_TABLE)
 		return false;
-	shard = lsecond(plan->rtable);
+	shard = llast(plan->rtable);
 	return replicas_are_partial() && shard->relkind == RELKIND_RELATION &&
 		   nodedb_relid_is_distributed(shard->relid) &&
 		   replicas_group_is_remote(relation_entry(shard->relid)->group);
@@ -66,7 +77,8 @@ static bool find_scan_conditions(const PlannedStmt *statement, List **first, Lis
 		*first = NIL;
 	else
 		return false;
-	return ((const Scan *) plan)->scanrelid == (scans_one_remote_shard(statement) ? 2 : 1);
+	return ((const Scan *) plan)->scanrelid ==
+		   (scans_one_remote_shard(statement) ? (Index) list_length(statement->rtable) : 1);
 }
 
 static Node *strip_relabel(Node *node)
@@ -85,9 +97,13 @@ bool row_constant_value(Node *node, ParamListInfo params, Datum *value)
 		return !((Const *) node)->constisnull;
 	}
 	if (IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXTERN && params != NULL &&
-		params->paramFetch == NULL && ((Param *) node)->paramid <= params->numParams)
+		((Param *) node)->paramid <= params->numParams)
 	{
-		const ParamExternData *p = &params->params[((Param *) node)->paramid - 1];
+		int id = ((Param *) node)->paramid;
+		ParamExternData workspace;
+		const ParamExternData *p = params->paramFetch != NULL
+									   ? params->paramFetch(params, id, true, &workspace)
+									   : &params->params[id - 1];
 
 		*value = p->value;
 		return !p->isnull && p->ptype == ((Param *) node)->paramtype;
@@ -204,7 +220,7 @@ bool row_key(const QueryDesc *query, Oid relid, StringInfo image)
 static bool blocking_row_mark(const PlannedStmt *plan, LockTupleMode *mode)
 {
 	const PlanRowMark *mark =
-		list_length(plan->rowMarks) == list_length(plan->rtable) ? llast(plan->rowMarks) : NULL;
+		list_length(plan->rowMarks) == count_used_entries(plan) ? llast(plan->rowMarks) : NULL;
 
 	if (mark == NULL || mark->waitPolicy != LockWaitBlock || mark->strength == LCS_NONE)
 		return false;

@@ -41,6 +41,7 @@
 #include "ddl/role/roles.h"
 #include "row_access.h"
 #include "sharded.h"
+#include "validate.h"
 #include "table_locks.h"
 #include "truncate.h"
 #include "type_oids.h"
@@ -155,6 +156,7 @@ typedef struct CallWithOids
 	UtilityCall *call;
 	DdlCommand *command;
 	Oid			type_oids;
+	bool		has_postponed_keys;
 } CallWithOids;
 
 static void
@@ -192,6 +194,12 @@ run_with_oids(void *arg)
 		own_copy(with->call);
 		stmt = with->call->pstmt->utilityStmt;
 		invalid_keys = not_valid_begin(stmt);
+	}
+	else if (validate_can_postpone_keys(stmt))
+	{
+		own_copy(with->call);
+		validate_postpone_keys(with->call->pstmt->utilityStmt);
+		with->has_postponed_keys = true;
 	}
 	type_oids_run(with->type_oids, run_with_script, with);
 	if (invalid_keys != NIL)
@@ -275,6 +283,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (outermost && ddl_is_long_index_build(c))
 		commit_chunks_flush();
 	branches_run_command(c, &record, run_with_oids, &with);
+	if (with.has_postponed_keys)
+		validate_postponed_keys(c);
 	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
 	ddl_touched_finish(c);

@@ -3,8 +3,8 @@
  *
  * Before version 18, PostgreSQL refuses such a key on a partitioned table, and its VALIDATE
  * CONSTRAINT would not look at the partitions. So every node adds the key as valid but without a
- * check, and then clears the flag in the catalog. VALIDATE CONSTRAINT checks each shard's part of
- * the key at the origin. The catalogs end up as in version 18, and pg_dump prints NOT VALID.
+ * check, and then clears the flag in the catalog. VALIDATE CONSTRAINT checks the whole
+ * table at the origin. The catalogs end up as in version 18, and pg_dump prints NOT VALID.
  *
  * Invariant: after every command, a key's parts are valid only if their rows have been checked.
  */
@@ -53,8 +53,7 @@ static Form_pg_constraint read_constraint(Oid constraint)
 	return (Form_pg_constraint) GETSTRUCT(tuple);
 }
 
-/* The constraints that PostgreSQL has derived from this one for partitions on either side. */
-static List *find_parts(Oid constraint)
+List *not_valid_find_parts(Oid constraint)
 {
 	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintParentIndexId,
 										   Anum_pg_constraint_conparentid, constraint);
@@ -89,7 +88,7 @@ static void mark_with_parts(Oid constraint, bool valid)
 	ListCell *cell;
 
 	not_valid_mark(constraint, valid);
-	foreach (cell, find_parts(constraint))
+	foreach (cell, not_valid_find_parts(constraint))
 		mark_with_parts(lfirst_oid(cell), valid);
 }
 
@@ -183,21 +182,19 @@ void not_valid_finish(const Node *stmt, const List *names)
 
 static void validate_shards(Oid relid, Oid constraint)
 {
+	bool is_checked = true;
 	ListCell *cell;
 
 	if (!OidIsValid(constraint) || read_constraint(constraint)->contype != CONSTRAINT_FOREIGN)
 		return;
-	foreach (cell, find_parts(constraint))
+	foreach (cell, not_valid_find_parts(constraint))
 	{
 		Form_pg_constraint part = read_constraint(lfirst_oid(cell));
 
-		if (part->conrelid == relid || part->convalidated)
-			continue;
-		if (get_rel_relkind(part->conrelid) == RELKIND_PARTITIONED_TABLE)
-			validate_shards(part->conrelid, part->oid);
-		else
-			validate_foreign_key(part->oid);
+		is_checked &= part->conrelid == relid || part->convalidated;
 	}
+	if (!is_checked)
+		validate_foreign_key(constraint);
 	mark_with_parts(constraint, true);
 	CommandCounterIncrement();
 }

@@ -29,6 +29,8 @@ extern void not_valid_finish(const Node *stmt, const List *names);
 extern void not_valid_validate(const Node *stmt);
 /* Mark the shards' parts of a foreign key like the key itself. Ignores other constraints. */
 extern void not_valid_propagate(Oid constraint);
+/* The constraints that PostgreSQL has derived from this one for partitions on either side. */
+extern List *not_valid_find_parts(Oid constraint);
 /* Whether all members can have such a key on a sharded table. */
 extern bool not_valid_is_supported(void);
 /* Sets convalidated of one constraint of any kind, and checks no row. */

@@ -10,13 +10,18 @@
 
 #include "branches.h"
 #include "locked_rows.h"
+#include "sharded.h"
 
+#include "placement.h"
 #include "state/replica/replicas.h"
 #include "util/permission_hook.h"
 #include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/table.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_type.h"
 #include "commands/trigger.h"
@@ -181,10 +186,25 @@ static void check_referencing_row(TupleTableSlot *row, void *arg)
 static bool check_with_one_query(Trigger *trigger, Relation rel, Relation referenced)
 {
 	volatile bool checked = false;
+	FormData_pg_class index;
 
+	/* The query would accept a PERIOD that is only partly covered. */
+	if (nodedb_pg_class(trigger->tgconstrindid, &index) && index.relam == GIST_AM_OID)
+		return false;
 	WITH_PERMISSION_HOOK(permission_hook_skip_once,
 						 checked = RI_Initial_Check(trigger, rel, referenced));
 	return checked;
+}
+
+/* The key's other parts stand for the partitions of the referenced table. */
+static void validate_each_partition(const ConstraintInfo *key)
+{
+	ConstraintInfo part;
+	ListCell *cell;
+
+	foreach (cell, not_valid_find_parts(key->form.oid))
+		if (read_constraint(lfirst_oid(cell), &part) && part.form.conrelid != key->form.conrelid)
+			validate_foreign_key(part.form.oid);
 }
 
 /* One query does it if the role may read both tables. Otherwise each row counts as inserted. */
@@ -210,7 +230,10 @@ void validate_foreign_key(Oid constraint)
 							 .tg_relation = rel,
 							 .tg_trigger = &trigger};
 
-		locked_rows_read(rel, check_referencing_row, &event);
+		if (rel->rd_rel->relkind == RELKIND_PARTITIONED_TABLE)
+			validate_each_partition(&info);
+		else
+			locked_rows_read(rel, check_referencing_row, &event);
 	}
 	table_close(referenced, NoLock);
 	table_close(rel, NoLock);
@@ -223,6 +246,60 @@ static bool stands_for_referenced_partition(const ConstraintInfo *info)
 
 	return read_constraint(info->form.conparentid, &parent) &&
 		   parent.form.conrelid == info->form.conrelid;
+}
+
+/* ---- foreign keys that are added to a sharded table ---- */
+
+static bool adds_checked_key(const AlterTableCmd *cmd)
+{
+	const Constraint *key = (const Constraint *) cmd->def;
+
+	return cmd->subtype == AT_AddConstraint && key->contype == CONSTR_FOREIGN &&
+		   !key->skip_validation;
+}
+
+bool validate_can_postpone_keys(const Node *stmt)
+{
+	const AlterTableStmt *alter = (const AlterTableStmt *) stmt;
+	bool adds_key = false;
+	ListCell *cell;
+
+	if (!IsA(stmt, AlterTableStmt) || placement_groups() <= 1)
+		return false;
+	foreach (cell, alter->cmds)
+	{
+		if (adds_checked_key(lfirst(cell)))
+			adds_key = true;
+		else if (lfirst_node(AlterTableCmd, cell)->subtype != AT_DropConstraint)
+			return false;
+	}
+	return adds_key && sharded_shards(RangeVarGetRelid(alter->relation, NoLock, true)) != NIL;
+}
+
+void validate_postpone_keys(Node *stmt)
+{
+	ListCell *cell;
+
+	foreach (cell, ((AlterTableStmt *) stmt)->cmds)
+		if (adds_checked_key(lfirst(cell)))
+			((Constraint *) lfirst_node(AlterTableCmd, cell)->def)->skip_validation = true;
+}
+
+void validate_postponed_keys(const DdlCommand *c)
+{
+	ConstraintInfo info;
+	ListCell *cell;
+
+	CommandCounterIncrement();
+	foreach (cell, c->created)
+	{
+		const ObjectAddress *object = lfirst(cell);
+
+		if (object->classId == ConstraintRelationId && read_constraint(object->objectId, &info) &&
+			info.form.contype == CONSTRAINT_FOREIGN && info.form.convalidated &&
+			!OidIsValid(info.form.conparentid))
+			validate_foreign_key(object->objectId);
+	}
 }
 
 /* ---- after a command ---- */

@@ -16,6 +16,7 @@
 #include "commit.h"
 #include "portal.h"
 #include "read_view.h"
+#include "scale/tenant/tenant.h"
 
 #include "access/tupdesc.h"
 #include "access/xact.h"
@@ -34,7 +35,7 @@ read_again_possible(QueryDesc *query)
 	Portal		p = ActivePortal;
 
 	return p != NULL && p->status == PORTAL_DEFINED && p->strategy == PORTAL_ONE_SELECT && p->name[0] == '\0' && list_length(p->stmts) == 1 &&
-		linitial(p->stmts) == (void *) query->plannedstmt && !IsInTransactionBlock(true) &&
+		linitial(p->stmts) == (void *) tenant_original_plan(query) && !IsInTransactionBlock(true) &&
 		!TransactionIdIsValid(GetTopTransactionIdIfAny());
 }
 
@@ -115,7 +116,7 @@ read_again(QueryDesc *query)
 	{
 		if (p->visible)
 			read_raise_in_the_way();
-		p->stmts = list_make1(query->plannedstmt);
+		p->stmts = list_make1(plan);
 		p->tupDesc = query->tupDesc;
 		PortalSetResultFormat(p, 0, NULL);
 	}

@@ -24,6 +24,9 @@ typedef enum ReadBug
 	READ_BUG_CHANGED_REFERENCE, /* a replica reads a reference table that the transaction has changed */
 	READ_BUG_ANY_SLICES,		/* an outer join is divided as an inner join would be */
 	READ_BUG_UNFILTERED_HASH, /* a hashed scan loses the conditions that it cannot send */
+	READ_BUG_ANY_SHARD_PLAN,
+	READ_BUG_OUTDATED_SHARD_PLAN,
+	READ_BUG_PARTIAL_REPEAT,
 	READ_BUG_NO_WAIT,
 	READ_BUG_NO_CONFIRMATION,
 	READ_BUG_NO_RECHECK,

@@ -18,6 +18,7 @@
 #include "locks/waiting.h"
 #include "scale/moves/moves.h"
 #include "scale/moves/split_plan.h"
+#include "scale/remote/bundle.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "session/commit_internal.h"
@@ -245,6 +246,35 @@ static void serve_request(StringInfo request, StringInfo reply)
 		sample_base(group);
 }
 
+static void serve_bundle(StringInfo bundle, StringInfo reply)
+{
+	int bytes_max = (int) pq_getmsgint(bundle, 4);
+	MemoryContext part_context =
+		AllocSetContextCreate(request_context, "nodedb bundled request", ALLOCSET_DEFAULT_SIZES);
+
+	while (bundle->cursor < bundle->len && reply->len < bytes_max)
+	{
+		StringInfoData part;
+
+		CHECK_FOR_INTERRUPTS();
+		MemoryContextSwitchTo(part_context);
+		MemoryContextReset(part_context);
+		initStringInfo(&part);
+		branch_request.group = pq_getmsgint(bundle, 4);
+		branch_request.required = pq_getmsgint64(bundle);
+		serve_request(bundle_get_bytes(bundle), &part);
+		branch_request.closed = NIL;
+		if (status != REMOTE_OK)
+			break;
+		pq_sendint64(reply, status_index);
+		pq_sendint32(reply, voided_honoured());
+		pq_sendint64(reply, default_index);
+		bundle_put_bytes(reply, &part);
+	}
+	if (reply->len > 0)
+		status = REMOTE_OK;
+}
+
 /* Call this in PG_CATCH. `whole` also gives up the levels outside the current one. */
 static void handle_error(StringInfo reply, bool whole)
 {
@@ -313,7 +343,9 @@ static void try_request(StringInfo message, StringInfo reply)
 			begin_transaction();
 		follow_savepoints((int) branch_request.kept, (int) branch_request.level);
 		RESUME_INTERRUPTS();
-		if (branch_request.number != 0)
+		if (branch_request.is_bundle)
+			serve_bundle(message, reply);
+		else if (branch_request.number != 0)
 			serve_request(message, reply);
 	}
 	PG_CATCH();

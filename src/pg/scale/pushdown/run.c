@@ -22,6 +22,7 @@
 #include "scale/remote/protocol.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/view.h"
+#include "scale/tenant/tenant.h"
 
 #include "access/xact.h"
 #include "common/hashfn.h"
@@ -120,7 +121,8 @@ static Bitmapset *choose_withheld_inputs(const FragmentState *state)
 		const ExprState *input = list_nth(state->inputs, lfirst_int(cell));
 
 		if (!bms_is_member(lfirst_int(cell), state->needed_inputs) &&
-			!is_known_parameter(state, input->expr))
+			!is_known_parameter(state, input->expr) &&
+			!tenant_has_evaluated(state->node.ss.ps.state->es_plannedstmt, input->expr))
 			withheld = bms_add_member(withheld, lfirst_int(cell));
 	}
 	return withheld;

@@ -2,7 +2,8 @@
  * scan.c: the executor node of a fragment (fragment.h).
  *
  * The first fragment of a cohort that is asked for a row starts the others too, so that their
- * replicas work in parallel.
+ * replicas work in parallel. A cohort with a negative number may not be read to its end, so it starts
+ * in steps of 1, 2, 4 and so on.
  *
  * Invariant: where a fragment runs is decided when its query starts, from the tables that the query
  * has locked. A cached plan is therefore right for any transaction.
@@ -15,6 +16,7 @@
 
 #include "scale/remote/planner.h"
 #include "scale/remote/view.h"
+#include "state/member/cluster_version.h"
 #include "state/replica/row_storage.h"
 
 #include "access/xact.h"
@@ -132,9 +134,12 @@ static bool is_in_cohort_of(const FragmentState *state, const FragmentState *fir
 static List *list_cohort(FragmentState *first)
 {
 	List *cohort = list_make1(first);
+	bool is_gradual = first->fragment.cohort < 0;
+	int started_count = 0;
 	dlist_iter iter;
 
-	if (first->fragment.cohort == 0)
+	/* A replica of release 0.6 raises the errors of rows that the statement may never want. */
+	if (first->fragment.cohort == 0 || (is_gradual && !cluster_runs_0_7()))
 		return cohort;
 	dlist_foreach (iter, &states)
 	{
@@ -146,10 +151,12 @@ static List *list_cohort(FragmentState *first)
 		/* Its parent has left this for its first row. */
 		if (node->chgParam != NULL)
 			ExecReScan(node);
-		if (!state->is_started && !state->runs_here)
+		if (state->is_started)
+			started_count++;
+		else if (!state->runs_here)
 			cohort = lappend(cohort, state);
 	}
-	return cohort;
+	return is_gradual ? list_truncate(cohort, started_count + 1) : cohort;
 }
 
 static void start_cohort(FragmentState *first)

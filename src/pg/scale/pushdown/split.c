@@ -199,6 +199,15 @@ static List *limits_of(const Limit *limit)
 	return portable_is_input(offset) ? list_make2(count, offset) : NIL;
 }
 
+/* These cost about the same, unlike the queries of a UNION ALL, so reading ahead wastes little. */
+static bool appends_partitions(const Splitter *splitter, const Plan *append)
+{
+	int first = bms_next_member(((const Append *) append)->apprelids, -1);
+
+	return first > 0 &&
+		   rt_fetch(first, splitter->scope.range_table)->relkind == RELKIND_PARTITIONED_TABLE;
+}
+
 /*
  * A MergeAppend needs the first row of all its children. An Append needs them only if it runs to its
  * end. Which children a parameter of another plan node selects is known too late.
@@ -210,10 +219,11 @@ static Consumer consumer_of_members(Splitter *splitter, const Plan *plan, Consum
 	consumer.is_pruned |= prunes;
 	if (IsA(plan, MergeAppend))
 		consumer.repositions = false;
-	if (splitter->is_in_compound || (IsA(plan, Append) && consumer.may_stop) ||
-		(prunes && !bms_is_empty(plan->extParam)))
+	if (splitter->is_in_compound || (prunes && !bms_is_empty(plan->extParam)))
 		consumer.cohort = 0;
-	else if (consumer.cohort == 0)
+	else if (IsA(plan, Append) && consumer.may_stop)
+		consumer.cohort = appends_partitions(splitter, plan) ? -++splitter->cohort_count : 0;
+	else if (consumer.cohort <= 0)
 		consumer.cohort = ++splitter->cohort_count;
 	return consumer;
 }

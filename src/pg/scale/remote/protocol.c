@@ -10,6 +10,7 @@
 
 #define SESSION_FOLLOWS 0x80 /* in the byte of the service */
 #define QUEUE_FOLLOWS 0x20
+#define BUNDLE_FOLLOWS 0x40
 
 /* The text fields of an error that a client can see. */
 static const size_t error_fields[] = {
@@ -39,7 +40,8 @@ void protocol_put_header(StringInfo out, const RemoteHeader *header)
 	if (header->number == 0)
 		return;
 	pq_sendbyte(out, header->service | (header->session != NULL ? SESSION_FOLLOWS : 0) |
-						 (header->has_queue ? QUEUE_FOLLOWS : 0));
+						 (header->has_queue ? QUEUE_FOLLOWS : 0) |
+						 (header->is_bundle ? BUNDLE_FOLLOWS : 0));
 	if (header->session != NULL)
 		protocol_put_string(out, header->session);
 	pq_sendint32(out, header->group);
@@ -67,8 +69,10 @@ void protocol_get_header(StringInfo in, RemoteHeader *header)
 	if (header->number == 0)
 		return;
 	service = pq_getmsgbyte(in);
-	header->service = (RemoteService) (service & ~(SESSION_FOLLOWS | QUEUE_FOLLOWS));
+	header->service =
+		(RemoteService) (service & ~(SESSION_FOLLOWS | QUEUE_FOLLOWS | BUNDLE_FOLLOWS));
 	header->has_queue = (service & QUEUE_FOLLOWS) != 0;
+	header->is_bundle = (service & BUNDLE_FOLLOWS) != 0;
 	if ((service & SESSION_FOLLOWS) != 0)
 		header->session = pq_getmsgrawstring(in);
 	header->group = pq_getmsgint(in, 4);

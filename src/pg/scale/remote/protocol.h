@@ -26,6 +26,7 @@ typedef struct RemoteHeader
 	uint32 kept;
 	uint32 level;
 	RemoteService service;
+	bool is_bundle;			 /* bundle.h */
 	NdGroupId group;		 /* 0: none */
 	uint64 required;		 /* the branch first applies the group's log up to here */
 	uint64 required_default; /* and group 1's log up to here */

@@ -14,6 +14,7 @@
  * Savepoints reach a branch with its next request. Only a rollback is sent at once, because it
  * releases locks.
  */
+#include "bundle.h"
 #include "link.h"
 #include "places.h"
 #include "protocol.h"
@@ -37,6 +38,7 @@
 #include "state/member/cluster_version.h"
 #include "wait.h"
 #include "util/latch_sleep.h"
+#include "util/planted_bugs.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
@@ -285,6 +287,16 @@ static StringInfo receive_reply(Branch *branch)
 	return message;
 }
 
+/* Returns the base. */
+static uint64 read_watermarks(Branch *branch, StringInfo reply)
+{
+	uint64 base = pq_getmsgint64(reply);
+
+	branch->honoured = pq_getmsgint(reply, 4);
+	branch->default_index = pq_getmsgint64(reply);
+	return base;
+}
+
 /* Returns the handler's reply, or NULL if this branch cannot serve the request. */
 static StringInfo await_answer(Branch *branch, RemoteHeader *header, const StringInfoData *request,
 							   uint64 *base)
@@ -297,9 +309,7 @@ static StringInfo await_answer(Branch *branch, RemoteHeader *header, const Strin
 		if (reply == NULL)
 			return NULL;
 		status = (RemoteStatus) pq_getmsgbyte(reply);
-		*base = pq_getmsgint64(reply);
-		branch->honoured = pq_getmsgint(reply, 4);
-		branch->default_index = pq_getmsgint64(reply);
+		*base = read_watermarks(branch, reply);
 		if (status == REMOTE_ERROR)
 			ThrowErrorData(protocol_get_error(reply));
 		if (header->has_queue)
@@ -814,9 +824,10 @@ uint64 remote_tid_epoch(void)
 /* ---- requests ---- */
 
 static RemoteHeader send_to_place(Place *place, NdGroupId group, RemoteService service,
-								  const StringInfoData *request)
+								  const StringInfoData *request, bool is_bundle)
 {
 	RemoteHeader header = {.service = service,
+						   .is_bundle = is_bundle,
 						   .group = group,
 						   .required = required[group],
 						   .level = GetCurrentTransactionNestLevel(),
@@ -832,15 +843,10 @@ static RemoteHeader send_to_place(Place *place, NdGroupId group, RemoteService s
 	return header;
 }
 
-/* Returns NULL if the place cannot serve the request. */
-static StringInfo receive_from_place(Place *place, RemoteHeader *header,
-									 const StringInfoData *request)
+static void note_reply(NdGroupId group, uint64 base)
 {
-	uint64 base;
-	StringInfo reply = await_answer(place->branch, header, request, &base);
+	Place *place = place_of(group);
 
-	if (reply == NULL)
-		return NULL;
 	if (!place->base_is_final)
 	{
 		place->base = base;
@@ -851,20 +857,24 @@ static StringInfo receive_from_place(Place *place, RemoteHeader *header,
 	if (current.shows_tids)
 	{
 		place->shows_tids = true;
-		tid_nodes[header->group] = place->branch->node;
+		tid_nodes[group] = place->branch->node;
 	}
 	place->base_time = GetCurrentTimestamp();
 	current.last_node = place->branch->node;
-	remote_require(header->group, base);
-	return reply;
+	remote_require(group, base);
 }
 
+/* Returns NULL if the place cannot serve the request. */
 static StringInfo call_place(Place *place, NdGroupId group, RemoteService service,
 							 const StringInfoData *request)
 {
-	RemoteHeader header = send_to_place(place, group, service, request);
+	RemoteHeader header = send_to_place(place, group, service, request, false);
+	uint64 base;
+	StringInfo reply = await_answer(place->branch, &header, request, &base);
 
-	return receive_from_place(place, &header, request);
+	if (reply != NULL)
+		note_reply(group, base);
+	return reply;
 }
 
 static StringInfo call_group(NdGroupId group, RemoteService service, const StringInfoData *request,
@@ -915,39 +925,102 @@ void remote_send_queue(NdGroupId group)
 	PG_END_TRY();
 }
 
-/* Send the first request from `start` on that is meant for the branch. Returns its position. */
-static int send_next_call(const Branch *branch, RemoteService service, const RemoteCall *calls,
-						  int start, int count, RemoteHeader *header)
+/* The calls of remote_call_many() that one branch has yet to answer. */
+typedef struct CallQueue
 {
-	while (start < count && place_of(calls[start].group)->branch != branch)
-		start++;
-	if (start < count)
-		*header = send_to_place(place_of(calls[start].group), calls[start].group, service,
-								calls[start].request);
-	return start;
+	Branch *branch;
+	List *calls;
+	StringInfoData bundle;
+	RemoteHeader header; /* of the message that is in flight */
+	const StringInfoData *request;
+} CallQueue;
+
+static void fill_bundle(StringInfo bundle, const List *calls)
+{
+	int bytes_max = Min(work_mem, BUNDLE_KILOBYTES_MAX) * 1024;
+
+	if (bundle->data == NULL)
+		initStringInfo(bundle);
+	resetStringInfo(bundle);
+	pq_sendint32(bundle, bytes_max);
+	for (int i = 0; i < list_length(calls) && bundle->len < bytes_max; i++)
+	{
+		const RemoteCall *call = list_nth(calls, i);
+
+		pq_sendint32(bundle, call->group);
+		pq_sendint64(bundle, required[call->group]);
+		bundle_put_bytes(bundle, call->request);
+	}
 }
 
-/* A request that its place cannot serve is left without a reply. */
+static void send_calls(CallQueue *queue, RemoteService service)
+{
+	const RemoteCall *first = linitial(queue->calls);
+	bool is_bundle = list_length(queue->calls) > 1 && cluster_runs_0_7();
+
+	if (is_bundle)
+		fill_bundle(&queue->bundle, queue->calls);
+	queue->request = is_bundle ? &queue->bundle : first->request;
+	queue->header =
+		send_to_place(place_of(first->group), first->group, service, queue->request, is_bundle);
+}
+
+static void answer_first_call(CallQueue *queue, uint64 base, StringInfo reply)
+{
+	RemoteCall *call = linitial(queue->calls);
+
+	call->reply = reply;
+	note_reply(call->group, base);
+	queue->calls = list_delete_first(queue->calls);
+}
+
+static void receive_calls(CallQueue *queue)
+{
+	uint64 base;
+	StringInfo reply = await_answer(queue->branch, &queue->header, queue->request, &base);
+
+	if (reply == NULL)
+		queue->calls = NIL;
+	else if (!queue->header.is_bundle)
+		answer_first_call(queue, base, reply);
+	else
+		while (queue->calls != NIL && reply->cursor < reply->len)
+		{
+			base = read_watermarks(queue->branch, reply);
+			answer_first_call(queue, base, bundle_get_bytes(reply));
+		}
+}
+
+/* A request that its place cannot serve is left without a reply, like the branch's later ones. */
 static void call_places(RemoteService service, RemoteCall *calls, int count)
 {
-	int branch_count = list_length(current.branches);
-	RemoteHeader *headers = palloc(branch_count * sizeof(RemoteHeader));
-	int *sent = palloc(branch_count * sizeof(int));
+	List *waiting = NIL;
+	ListCell *cell;
 
-	for (int i = 0; i < branch_count; i++)
-		sent[i] =
-			send_next_call(list_nth(current.branches, i), service, calls, 0, count, &headers[i]);
-	for (int i = 0, left = count; left > 0; i = (i + 1) % branch_count)
+	foreach (cell, current.branches)
 	{
-		RemoteCall *call = &calls[sent[i]];
+		CallQueue *queue = palloc0(sizeof(CallQueue));
 
-		if (sent[i] == count)
+		queue->branch = lfirst(cell);
+		for (int i = 0; i < count; i++)
+			if (place_of(calls[i].group)->branch == queue->branch)
+				queue->calls = lappend(queue->calls, &calls[i]);
+		if (queue->calls == NIL)
 			continue;
-		call->reply = receive_from_place(place_of(call->group), &headers[i], call->request);
+		send_calls(queue, service);
+		waiting = lappend(waiting, queue);
+	}
+	while (waiting != NIL)
+	{
+		CallQueue *queue = linitial(waiting);
+
+		waiting = list_delete_first(waiting);
+		receive_calls(queue);
 		STOP_EVENT("remote-replied");
-		sent[i] = send_next_call(list_nth(current.branches, i), service, calls, sent[i] + 1, count,
-								 &headers[i]);
-		left--;
+		if (queue->calls == NIL)
+			continue;
+		send_calls(queue, service);
+		waiting = lappend(waiting, queue);
 	}
 }
 
@@ -965,7 +1038,7 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 	 * All requests of a branch are repeated together. A reply may name a cursor in its branch, and
 	 * the first request may take a snapshot for all, which would now be a newer one.
 	 */
-	for (int i = 0; i < count; i++)
+	for (int i = 0; i < count && read_bug != READ_BUG_PARTIAL_REPEAT; i++)
 		for (int j = 0; calls[i].reply == NULL && j < count; j++)
 			if (place_of(calls[i].group)->branch == place_of(calls[j].group)->branch)
 				calls[j].reply = NULL;
