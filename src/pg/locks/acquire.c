@@ -29,8 +29,9 @@
 #include "utils/timestamp.h"
 
 #define CROWDED_LOCKS_MAX 1000
-#define BATCH_FROM 16		  /* locks of one statement in one table and mode */
-#define REQUESTS_PER_GRANT 16 /* requests of one transaction in one table and mode */
+#define BATCH_FROM 16				/* locks of one statement in one table and mode */
+#define REQUESTS_PER_GRANT 16		/* requests of one transaction in one table and mode */
+#define REMOTE_REQUESTS_PER_GRANT 4 /* fewer, because no grant for changes outlasts a transaction */
 #define COUNTERS 32
 #define LAG_MS 100
 #define LOCAL_WAIT_FROM_MS 5 /* shorter waits are not worth showing in pg_locks */
@@ -231,21 +232,24 @@ static bool is_batch(const LockWanted *wanted)
  * A transaction that locks many rows with small statements asks for a table grant too. It does so
  * only now and then, because another node may recall the grant at once.
  */
-static bool is_grant_due(const LockSpec *spec)
+static bool is_grant_due(const LockWanted *wanted)
 {
+	uint32 interval =
+		replicas_group_is_remote(wanted->group) ? REMOTE_REQUESTS_PER_GRANT : REQUESTS_PER_GRANT;
+
 	if (requests.owner != lock_owner_id())
 	{
 		memset(&requests, 0, sizeof(requests));
 		requests.owner = lock_owner_id();
 	}
-	return count_up(requests.counters, spec) % REQUESTS_PER_GRANT == 0;
+	return count_up(requests.counters, &wanted->spec) % interval == 0;
 }
 
 static uint32 ask_leader(const LockWanted *wanted, bool batch)
 {
 	LockSpec spec = wanted->spec;
 
-	spec.flags |= is_grant_due(&spec) || batch ? LOCKS_BATCH : 0;
+	spec.flags |= is_grant_due(wanted) || batch ? LOCKS_BATCH : 0;
 	spec.flags |= wanted->policy != LockWaitBlock ? LOCKS_NOWAIT : 0;
 	spec.flags |= wanted->policy == LockWaitSkip ? LOCKS_SKIP : 0;
 	return lock_owner_ask(wanted->group, &spec, batch);

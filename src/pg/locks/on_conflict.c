@@ -8,13 +8,17 @@
  */
 #include "on_conflict.h"
 
+#include "acquire.h"
 #include "rows.h"
 
 #include "capture/writeset_internal.h"
+#include "scale/remote/insert_batch.h"
 #include "scale/remote/storage.h"
 
 #include "access/nbtree.h"
 #include "storage/proc.h"
+
+#define MANY_ROWS 16 /* an upsert of so many remote rows asks for table grants at once */
 
 /* The last transaction that has started a statement with ON CONFLICT. */
 static LocalTransactionId watching_lxid = InvalidLocalTransactionId;
@@ -59,6 +63,8 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 		values[i] = keys[i].sk_argument;
 		nulls[i] = (keys[i].sk_flags & SK_ISNULL) != 0;
 	}
+	if (insert_batch_rows_ahead() >= MANY_ROWS)
+		lock_acquire_expect_many();
 	row_locks_before_value_search(scan->heapRelation, keys_value_or_null(index, values, nulls));
 }
 

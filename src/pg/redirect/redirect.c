@@ -14,6 +14,7 @@
 #include "hooks.h"
 #include "nodedb.h"
 #include "notify/capture.h"
+#include "scale/remote/parents.h"
 #include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
@@ -203,6 +204,7 @@ void redirect_init(void)
 	for (int i = 0; i < lengthof(redirections); i++)
 		if (OidIsValid(redirections[i].function))
 			originals[i] = addresses_replace_builtin(redirections[i].function, dispatch_call);
+	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, parents_check_insert);
 	addresses_replace_symbol((void *) Async_Notify, (void *) notify_send);
 	addresses_replace_symbol((void *) pg_notify, (void *) notify_call);
 }

@@ -5,6 +5,7 @@
  * being built. It never raises a constraint violation, but reports where there may be one.
  */
 #include "failover.h"
+#include "probes.h"
 #include "request.h"
 
 #include "capture/lock_chain.h"
@@ -383,6 +384,7 @@ void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo re
 	{
 		case STORAGE_INSERT:
 			serve_insert(rel, command, request, reply);
+			probes_serve(request, reply);
 			break;
 		case STORAGE_CONFIRM:
 			serve_confirm(rel, request);

@@ -5,6 +5,7 @@
  * executor does all that.
  */
 #include "failover.h"
+#include "probes.h"
 #include "request.h"
 #include "view.h"
 
@@ -194,6 +195,9 @@ static void serve_table(StorageOp op, Relation rel, StringInfo request, StringIn
 			break;
 		case STORAGE_RECHECK:
 			serve_recheck(rel, request, reply);
+			break;
+		case STORAGE_PROBE:
+			probes_serve(request, reply);
 			break;
 		case STORAGE_SIZE:
 			(void) storage_get_snapshot(request); /* waits for the pages that it shows */

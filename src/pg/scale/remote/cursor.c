@@ -9,6 +9,8 @@
 #include "row_cache.h"
 #include "storage_internal.h"
 
+#include "state/replica/replicas.h"
+
 #include "lib/ilist.h"
 #include "libpq/pqformat.h"
 #include "storage/lmgr.h"
@@ -185,6 +187,23 @@ void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirec
 	remote_set_pin_loose(&cursor->pin, cursor->number == 0);
 	take_batch(cursor, reply);
 	request_end(request);
+}
+
+void cursor_start_known(Cursor *cursor, HeapTuple row, ScanDirection direction)
+{
+	MemoryContext caller;
+
+	cursor_start(cursor, NULL, NULL, direction);
+	if (row == NULL)
+		return;
+	caller = MemoryContextSwitchTo(cursor->batch_context);
+	cursor->rows = palloc(sizeof(BatchRow));
+	cursor->rows[0] = (BatchRow){heap_copytuple(row)};
+	cursor->count = 1;
+	MemoryContextSwitchTo(caller);
+	if (cursor->pin.group == 0)
+		remote_pin(&cursor->pin, replicas_table_group(cursor->rel));
+	remote_set_pin_loose(&cursor->pin, true);
 }
 
 static void ask_more(Cursor *cursor, ScanDirection direction)

@@ -10,6 +10,7 @@
  */
 #include "row_cache.h"
 #include "storage_internal.h"
+#include "trigger_rows.h"
 
 #include "access/htup_details.h"
 #include "access/xact.h"
@@ -174,7 +175,11 @@ bool remote_row_find_latest(Relation rel, ItemPointer tid)
 static bool fetch_row_version(Relation rel, ItemPointer tid, Snapshot snapshot,
 							  TupleTableSlot *slot)
 {
-	return fetch_row(rel, STORAGE_FETCH, tid, snapshot, slot);
+	ItemPointerData version = *tid;
+
+	if (snapshot->snapshot_type == SNAPSHOT_ANY && trigger_rows_is_placeholder(tid))
+		version = trigger_rows_resolve(rel, tid);
+	return fetch_row(rel, STORAGE_FETCH, &version, snapshot, slot);
 }
 
 static bool tid_is_valid(TableScanDesc scan, ItemPointer tid)

@@ -9,6 +9,8 @@
  * executor's insertion here only confirms those, so errors come at the same point as in PostgreSQL.
  */
 #include "index_limits.h"
+#include "insert_batch.h"
+#include "locked_row.h"
 #include "storage_internal.h"
 
 #include "state/replica/row_storage.h"
@@ -73,9 +75,10 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 						 int ordering_count)
 {
 	RemoteFetch *fetch = fetch_of(scan);
+	bool is_search = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && !checking_duplicate;
+	HeapTuple row;
 
-	if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && !checking_duplicate &&
-		remote_before_dirty_scan != NULL)
+	if (is_search && remote_before_dirty_scan != NULL)
 		remote_before_dirty_scan(scan, keys, key_count);
 	checking_duplicate = false;
 	if (fetch == NULL)
@@ -90,6 +93,8 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 	if (keys != NULL && scan->numberOfKeys > 0)
 		memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
 	cursor_reset(fetch->cursor);
+	if (is_search && insert_batch_search(scan, &row))
+		cursor_start_known(fetch->cursor, row, ForwardScanDirection);
 }
 
 /* A constraint's scan keeps all its conditions, because their operators must be immutable. */
@@ -112,11 +117,17 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 {
 	const StringInfoData *filter;
 	Request request;
+	HeapTuple row;
 
 	/* The planner looks for the ends of an index under this snapshot, and can do without them. */
 	if (fetch->empty || scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE)
 	{
 		cursor_start(fetch->cursor, NULL, NULL, direction);
+		return;
+	}
+	if ((row = locked_row_find(scan)) != NULL)
+	{
+		cursor_start_known(fetch->cursor, row, direction);
 		return;
 	}
 	filter = request_find_filter(scan);
@@ -161,7 +172,7 @@ static bool proxy_next(IndexScanDesc scan, ScanDirection direction)
 
 /* ---- insertions ---- */
 
-static void init_equality_key(ScanKey key, Relation index, int column, Datum value, bool isnull)
+void index_init_equality_key(ScanKey key, Relation index, int column, Datum value, bool isnull)
 {
 	Oid type = index->rd_opcintype[column];
 	Oid equality =
@@ -173,7 +184,7 @@ static void init_equality_key(ScanKey key, Relation index, int column, Datum val
 }
 
 /* The row that was inserted is one of those that the scan finds. The branch waits for writers. */
-static bool has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
+bool index_has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
 {
 	int key_count = IndexRelationGetNumberOfKeyAttributes(index);
 	ScanKeyData keys[INDEX_MAX_KEYS];
@@ -186,7 +197,7 @@ static bool has_duplicate(Relation rel, Relation index, const Datum *values, con
 	{
 		if (nulls[i] && !index->rd_index->indnullsnotdistinct)
 			return false;
-		init_equality_key(&keys[i], index, i, values[i], nulls[i]);
+		index_init_equality_key(&keys[i], index, i, values[i], nulls[i]);
 	}
 	InitDirtySnapshot(dirty);
 	slot = table_slot_create(rel, NULL);
@@ -204,7 +215,7 @@ void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nu
 {
 	char *key;
 
-	if (!has_duplicate(rel, index, values, nulls))
+	if (!index_has_duplicate(rel, index, values, nulls))
 		return;
 	key = BuildIndexValueDescription(index, values, nulls);
 	ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),

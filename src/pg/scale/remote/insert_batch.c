@@ -2,8 +2,9 @@
  * insert_batch.c: sends the rows of a multi-row INSERT to the branches in batches (insert_batch.h).
  *
  * The executor needs two things from an insertion: the tuple ID, and whether the row has a
- * duplicate. A row is kept back if nothing uses its tuple ID, and its duplicates are reported when
- * the batch is sent. Cluster locks and the write set still get each row at once.
+ * duplicate. A row is kept back if only AFTER triggers use its tuple ID (trigger_rows.h), and its
+ * duplicates are reported when the batch is sent. Cluster locks and the write set still get each row
+ * at once. upsert.h has the additional rules for ON CONFLICT.
  *
  * Invariants:
  * 1. All rows are sent before ExecutorRun() returns, at the statement's own transaction level. They
@@ -15,8 +16,12 @@
  */
 #include "insert_batch.h"
 
+#include "batch_size.h"
+#include "probe.h"
 #include "sent_values.h"
 #include "storage_internal.h"
+#include "trigger_rows.h"
+#include "upsert.h"
 
 #include "capture/writeset_internal.h"
 #include "hooks.h"
@@ -37,13 +42,14 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "storage/lwlock.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* Of all tables together. */
-#define BATCH_BYTES_MAX (1 << 20)
+#define BATCH_KB_MAX 1024
 #define BATCH_ROWS_MAX 10000
 
 /* The rows that are kept back for one table or shard. */
@@ -52,6 +58,7 @@ typedef struct TableRows
 	Relation rel; /* the executor keeps it open */
 	StringInfoData bytes;
 	List *positions; /* of each row in the batch */
+	List *tuples;	 /* the same rows, if triggers will need them */
 } TableRows;
 
 typedef struct Suspect
@@ -66,6 +73,7 @@ typedef struct Batch
 	CommandId command;
 	int level;
 	List *partitions; /* the OIDs of the target and its partitions; NIL before the first row */
+	Upsert *upsert;	  /* NULL without ON CONFLICT */
 	bool is_disabled;
 	bool has_partial_row;	  /* after an error in this state, the rows cannot be sent */
 	MemoryContext memory;	  /* holds `tables` */
@@ -79,10 +87,21 @@ static Batch *current;			   /* of the innermost running statement that has one *
 static const QueryDesc *candidate; /* the statement that was started last, if it can have a batch */
 static bool is_starting;		   /* ExecutorStart() is running for a possible candidate */
 static bool calls_reader;		   /* it has prepared a function that may see its new rows */
+static bool needs_order;		   /* or one that keeps an upsert from reading ahead */
 
 /* ---- sending ---- */
 
-static void check_conflict(Relation rel, const RowConflict *conflict)
+pg_noreturn static void raise_concurrent_insert(Relation rel)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access due to a concurrent insert"),
+			 errdetail("Another transaction has inserted a conflicting row into table \"%s\".",
+					   RelationGetRelationName(rel)),
+			 errhint("Retry the transaction.")));
+}
+
+static void check_conflict(const Batch *batch, Relation rel, const RowConflict *conflict)
 {
 	EState *estate = CreateExecutorState();
 	TupleTableSlot *row = table_slot_create(rel, &estate->es_tupleTable);
@@ -101,7 +120,10 @@ static void check_conflict(Relation rel, const RowConflict *conflict)
 		if (index->rd_index->indisunique && modify_conflict_names(conflict, index))
 		{
 			FormIndexDatum(BuildIndexInfo(index), row, estate, values, nulls);
-			index_check_duplicate(rel, index, values, nulls);
+			if (batch->upsert == NULL || !upsert_has_searched(batch->upsert, index))
+				index_check_duplicate(rel, index, values, nulls);
+			else if (index_has_duplicate(rel, index, values, nulls))
+				raise_concurrent_insert(rel);
 		}
 		index_close(index, RowExclusiveLock);
 	}
@@ -130,7 +152,7 @@ static void send_rows(Batch *batch)
 		TableRows *table = lfirst(table_cell);
 
 		foreach (cell, modify_insert_encoded(table->rel, batch->command, &table->bytes,
-											 list_length(table->positions)))
+											 list_length(table->positions), table->tuples))
 		{
 			const RowConflict *conflict = lfirst(cell);
 
@@ -140,7 +162,7 @@ static void send_rows(Batch *batch)
 	}
 	for (int i = 0; i < row_count; i++)
 		if (suspects[i].conflict != NULL)
-			check_conflict(suspects[i].rel, suspects[i].conflict);
+			check_conflict(batch, suspects[i].rel, suspects[i].conflict);
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(batch->memory);
 }
@@ -154,9 +176,15 @@ static void disable_batch(Batch *batch)
 	send_rows(batch);
 }
 
+void insert_batch_stop(void)
+{
+	if (current != NULL)
+		disable_batch(current);
+}
+
 /* ---- collecting ---- */
 
-static bool has_before_row_trigger(Oid relid)
+static bool has_before_row_trigger(Oid relid, int events)
 {
 	FormData_pg_class form;
 	SysScanDesc scan;
@@ -168,14 +196,17 @@ static bool has_before_row_trigger(Oid relid)
 	scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId, Anum_pg_trigger_tgrelid,
 							   relid);
 	while (!found && HeapTupleIsValid(tuple = systable_getnext(scan)))
-		found = TRIGGER_TYPE_MATCHES(((Form_pg_trigger) GETSTRUCT(tuple))->tgtype, TRIGGER_TYPE_ROW,
-									 TRIGGER_TYPE_BEFORE, TRIGGER_TYPE_INSERT);
+	{
+		int type = ((Form_pg_trigger) GETSTRUCT(tuple))->tgtype;
+
+		found = TRIGGER_FOR_ROW(type) && TRIGGER_FOR_BEFORE(type) && (type & events) != 0;
+	}
 	catalog_scan_end(scan);
 	return found;
 }
 
 /* A trigger of any partition could read the rows of the others. */
-static void check_triggers(Batch *batch)
+static void check_triggers(Batch *batch, int events)
 {
 	MemoryContext caller = MemoryContextSwitchTo(GetMemoryChunkContext(batch));
 	ListCell *cell;
@@ -183,13 +214,16 @@ static void check_triggers(Batch *batch)
 	batch->partitions = find_all_inheritors(batch->target, NoLock, NULL);
 	MemoryContextSwitchTo(caller);
 	foreach (cell, batch->partitions)
-		batch->is_disabled |= has_before_row_trigger(lfirst_oid(cell));
+		batch->is_disabled |= has_before_row_trigger(lfirst_oid(cell), events);
 }
 
-/* Foreign keys and deferrable unique constraints are AFTER triggers too. */
-static bool needs_tuple_ids(Relation rel)
+/* The trigger of a deferrable unique constraint is queued only for a row that may have a duplicate. */
+bool insert_batch_needs_tuple_ids(Relation rel)
 {
-	return (rel->trigdesc != NULL && rel->trigdesc->trig_insert_after_row) ||
+	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
+		if (rel->trigdesc->triggers[i].tgfoid == F_UNIQUE_KEY_RECHECK)
+			return true;
+	return (trigger_rows_are_needed(rel) && !probe_is_possible()) ||
 		   relation_entry_full(rel)->info->exclusive;
 }
 
@@ -219,6 +253,15 @@ static void keep_row(Batch *batch, Relation rel, TupleTableSlot *row, StringInfo
 	RowCodec codec;
 
 	table->positions = lappend_int(table->positions, batch->row_count++);
+	ItemPointerSet(&row->tts_tid, MaxBlockNumber, TRIGGER_ROW_OFFSET);
+	if (trigger_rows_are_needed(rel))
+	{
+		HeapTuple tuple = ExecCopySlotHeapTuple(row);
+
+		row->tts_tid = tuple->t_self = trigger_rows_add(rel, batch->command);
+		table->tuples = lappend(table->tuples, tuple);
+		batch->byte_count += HEAPTUPLESIZE + tuple->t_len;
+	}
 	MemoryContextSwitchTo(batch->row_memory);
 	sent_values_put(&table->bytes, values);
 	codec = row_codec_begin(rel);
@@ -238,22 +281,80 @@ bool insert_batch_add(Relation rel, TupleTableSlot *row, CommandId command)
 		batch->level != GetCurrentTransactionNestLevel())
 		return false;
 	if (batch->partitions == NIL)
-		check_triggers(batch);
+		check_triggers(batch, TRIGGER_TYPE_INSERT);
 	/* A function in C can insert into another table, and close it before the rows are sent. */
 	if (batch->is_disabled || !list_member_oid(batch->partitions, RelationGetRelid(rel)) ||
-		needs_tuple_ids(rel))
+		insert_batch_needs_tuple_ids(rel))
 		return false;
 	values = sent_values_for_insert(rel, row);
 	if (batch->is_disabled) /* by a function of an index */
 		return false;
-	if (batch->row_count == BATCH_ROWS_MAX || batch->byte_count >= BATCH_BYTES_MAX)
+	if (batch->row_count >= remote_batch_rows(BATCH_ROWS_MAX) ||
+		batch->byte_count / 1024 >= (Size) Min(BATCH_KB_MAX, work_mem / 4))
 		send_rows(batch);
 	batch->has_partial_row = true;
 	keep_row(batch, rel, row, values);
 	batch->has_partial_row = false;
-	ItemPointerSet(&row->tts_tid, MaxBlockNumber, FirstOffsetNumber);
 	row->tts_tableOid = RelationGetRelid(rel);
 	return true;
+}
+
+/* ---- ON CONFLICT ---- */
+
+static bool is_batching_upsert(const Batch *batch)
+{
+	return batch != NULL && batch->upsert != NULL && !batch->is_disabled &&
+		   batch->level == GetCurrentTransactionNestLevel();
+}
+
+int insert_batch_rows_ahead(void)
+{
+	return is_batching_upsert(current) ? upsert_window_rows(current->upsert) : 0;
+}
+
+bool insert_batch_search(IndexScanDesc scan, HeapTuple *row)
+{
+	UpsertAnswer answer;
+
+	if (!is_batching_upsert(current) || insert_batch_needs_tuple_ids(scan->heapRelation) ||
+		!list_member_oid(current->partitions, RelationGetRelid(scan->heapRelation)))
+		return false;
+	answer = upsert_search(current->upsert, scan, row);
+	if (answer == UPSERT_REPEATED)
+		send_rows(current);
+	return answer == UPSERT_KNOWN;
+}
+
+static TupleTableSlot *next_upsert_row(PlanState *input)
+{
+	TupleTableSlot *row = upsert_next_row(current->upsert);
+
+	if (row != NULL)
+		return row;
+	send_rows(current);
+	return upsert_read_window(current->upsert) ? upsert_next_row(current->upsert) : NULL;
+}
+
+static void begin_upsert(Batch *batch, ModifyTableState *insert)
+{
+	bool updates = ((ModifyTable *) insert->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
+	bool is_remote = false;
+	ListCell *cell;
+
+	check_triggers(batch, TRIGGER_TYPE_INSERT | (updates ? TRIGGER_TYPE_UPDATE : 0));
+	foreach (cell, batch->partitions)
+		is_remote = is_remote || probe_table_is_remote(lfirst_oid(cell));
+	if (is_remote && !batch->is_disabled && nodedb_row_locks && probe_is_possible())
+		batch->upsert = upsert_create(insert);
+	batch->is_disabled = batch->upsert == NULL;
+	if (batch->upsert != NULL)
+		ExecSetExecProcNode(outerPlanState(insert), next_upsert_row);
+}
+
+static bool has_on_conflict(const QueryDesc *query)
+{
+	return ((const ModifyTable *) query->plannedstmt->planTree)->onConflictAction !=
+		   ONCONFLICT_NONE;
 }
 
 /* ---- which statements have a batch ---- */
@@ -267,15 +368,14 @@ static bool uses_system_column(Node *node, void *context)
 	return expression_tree_walker(node, uses_system_column, context);
 }
 
-static bool is_plain_multi_row_insert(const PlannedStmt *plan)
+static bool is_multi_row_insert(const PlannedStmt *plan)
 {
 	const ModifyTable *insert = (const ModifyTable *) plan->planTree;
 
 	if (plan->commandType != CMD_INSERT || plan->hasModifyingCTE || !IsA(insert, ModifyTable) ||
 		(IsA(outerPlan(insert), Result) && outerPlan(outerPlan(insert)) == NULL))
 		return false;
-	return insert->onConflictAction == ONCONFLICT_NONE &&
-		   !uses_system_column((Node *) insert->returningLists, NULL) &&
+	return !uses_system_column((Node *) insert->returningLists, NULL) &&
 		   !uses_system_column((Node *) insert->withCheckOptionLists, NULL);
 }
 
@@ -295,24 +395,27 @@ static bool may_see_new_rows(Oid function)
 void insert_batch_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub,
 								void *arg)
 {
-	if (access != OAT_FUNCTION_EXECUTE || (!is_starting && current == NULL) ||
-		!may_see_new_rows(object))
+	if (access != OAT_FUNCTION_EXECUTE || (!is_starting && current == NULL))
+		return;
+	needs_order |= is_starting && upsert_function_needs_order(object, NULL);
+	if (!may_see_new_rows(object))
 		return;
 	calls_reader = true;
-	if (current != NULL)
-		disable_batch(current);
+	insert_batch_stop();
 }
 
 void insert_batch_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool is_possible = nodedb_shared != NULL && query->operation == CMD_INSERT &&
-					   replicas_are_partial() && is_plain_multi_row_insert(query->plannedstmt);
+					   replicas_are_partial() && is_multi_row_insert(query->plannedstmt);
 
 	is_starting = is_possible;
-	calls_reader = false;
+	calls_reader = needs_order = false;
 	executor_next(query, call);
 	/* A query that was started meanwhile has cleared the flag, and may have hidden a function. */
 	candidate = is_possible && is_starting && !calls_reader ? query : NULL;
+	if (candidate != NULL && needs_order && has_on_conflict(query))
+		candidate = NULL;
 	is_starting = false;
 }
 
@@ -377,13 +480,16 @@ static Batch *create_batch(const QueryDesc *query)
 	batch->level = GetCurrentTransactionNestLevel();
 	batch->memory = AllocSetContextCreate(parent, "nodedb insert batch", ALLOCSET_DEFAULT_SIZES);
 	batch->row_memory = AllocSetContextCreate(parent, "nodedb batch row", ALLOCSET_DEFAULT_SIZES);
+	if (has_on_conflict(query))
+		begin_upsert(batch, castNode(ModifyTableState, query->planstate));
 	return batch;
 }
 
 void insert_batch_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	Batch *outer = current;
-	bool has_batch = query == candidate;
+	/* A statement that may stop early must not read its input ahead. */
+	volatile bool has_batch = query == candidate && (call->count == 0 || !has_on_conflict(query));
 
 	candidate = NULL;
 	if (outer == NULL && !has_batch)

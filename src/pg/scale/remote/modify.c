@@ -7,11 +7,15 @@
  */
 #include "insert_batch.h"
 #include "kept_values.h"
+#include "parents.h"
+#include "probe.h"
 #include "row_cache.h"
 #include "sent_values.h"
 #include "storage_internal.h"
+#include "trigger_rows.h"
 #include "write_queue.h"
 
+#include "capture/old_values.h"
 #include "capture/writeset_internal.h"
 #include "state/member/cluster_version.h"
 #include "stop_event.h"
@@ -24,6 +28,7 @@
 #include "libpq/pqformat.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
 /*
  * Those of the last change. An index expression cannot change rows between that change and its index
@@ -137,6 +142,16 @@ static TM_Result get_result(StringInfo reply, TM_FailureData *failure)
 
 /* ---- insertions ---- */
 
+/* A single row's request also finds its parents. Those of a batch are found when triggers fire. */
+static List *put_parent_probes(Request *request, TupleTableSlot *slot)
+{
+	bool is_copy;
+	List *probes = parents_probes_for(request->rel, ExecFetchSlotHeapTuple(slot, true, &is_copy));
+
+	probe_put(request, probes, SnapshotSelf);
+	return probes;
+}
+
 static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						bool speculative)
 {
@@ -144,6 +159,8 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	ItemPointerData *tids;
 	Request request;
 	StringInfo reply;
+	List *probes;
+	int rows_end;
 
 	if (remote_is_empty())
 	{
@@ -162,6 +179,8 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	pq_sendbyte(&request.bytes, speculative);
 	put_new_rows(&request, slots, values, count);
 	pfree(values);
+	rows_end = request.bytes.len;
+	probes = count == 1 ? put_parent_probes(&request, slots[0]) : NIL;
 	tids = palloc(count * sizeof(ItemPointerData));
 	reply = request_send(&request, true);
 	for (int i = 0; i < count; i++)
@@ -169,15 +188,18 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 		get_new_version(reply, rel, slots[i], i, command);
 		tids[i] = slots[i]->tts_tid;
 	}
+	probe_get(&request, probes, reply);
+	request.bytes.len = rows_end;
 	redo_record(&request, TM_Ok, NULL, tids, count);
 	request_end(&request);
 	index_proxies_install(rel);
 }
 
-List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows, int count)
+List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows, int count,
+							List *tuples)
 {
 	HeapTupleHeaderData header = {0};
-	HeapTupleData version = {.t_data = &header};
+	HeapTupleData without_values = {.t_data = &header};
 	List *found = NIL;
 	ItemPointerData *tids;
 	Request request;
@@ -191,9 +213,16 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 	reply = request_send(&request, true);
 	for (int i = 0; i < count; i++)
 	{
-		reply_get_version(reply, rel, &version);
-		get_conflict(reply, &version, i, &found, request.caller);
-		tids[i] = version.t_self;
+		HeapTuple version = tuples != NIL ? list_nth(tuples, i) : &without_values;
+		ItemPointerData placeholder = version->t_self;
+
+		reply_get_version(reply, rel, version);
+		get_conflict(reply, version, i, &found, request.caller);
+		tids[i] = version->t_self;
+		if (tuples == NIL)
+			continue;
+		trigger_rows_set_tid(&placeholder, &tids[i]);
+		row_cache_note_written(version, command);
 	}
 	redo_record(&request, TM_Ok, NULL, tids, count);
 	request_end(&request);
@@ -211,19 +240,30 @@ static void insert_many(Relation rel, TupleTableSlot **slots, int count, Command
 						int options, BulkInsertState state)
 {
 	insert_rows(rel, slots, count, command, false);
+	/* The executor must find a row that may have a duplicate by its tuple ID. */
+	if (conflicts != NIL || !trigger_rows_are_needed(rel) || insert_batch_needs_tuple_ids(rel))
+		return;
+	for (int i = 0; i < count; i++)
+	{
+		ItemPointerData placeholder = trigger_rows_add(rel, command);
+
+		trigger_rows_set_tid(&placeholder, &slots[i]->tts_tid);
+		slots[i]->tts_tid = placeholder;
+	}
 }
 
 static void insert_speculative(Relation rel, TupleTableSlot *slot, CommandId command, int options,
 							   BulkInsertState state, uint32 token)
 {
-	insert_rows(rel, &slot, 1, command, true);
+	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
+		insert_rows(rel, &slot, 1, command, true);
 }
 
 static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)
 {
 	Request request;
 
-	if (remote_is_empty())
+	if (remote_is_empty() || trigger_rows_is_placeholder(&slot->tts_tid))
 		return;
 	STOP_EVENT("remote-speculative");
 	begin_change(&request, STORAGE_CONFIRM, rel, InvalidCommandId);
@@ -264,6 +304,34 @@ static void put_updated_row(Request *request, ItemPointer tid, TupleTableSlot *s
 	kept_values_put_row(&request->bytes, request->rel, slot, fetch_find_recent(request->rel, tid));
 }
 
+static bool may_change_unique_value(Relation rel, ItemPointer tid, TupleTableSlot *slot)
+{
+	HeapTuple old = fetch_find_recent(rel, tid);
+	Datum values[MaxHeapAttributeNumber];
+	bool nulls[MaxHeapAttributeNumber];
+	bool changes = false;
+	List *indexes;
+	ListCell *cell;
+
+	if (old == NULL)
+		return true;
+	heap_deform_tuple(old, RelationGetDescr(rel), values, nulls);
+	slot_getallattrs(slot);
+	indexes = probe_unique_indexes(rel);
+	foreach (cell, indexes)
+		changes |= old_values_differ(rel, ((KeyIndex *) lfirst(cell))->atts, values, nulls,
+									 slot->tts_values, slot->tts_isnull);
+	list_free(indexes);
+	return changes;
+}
+
+/* What probes have found may no longer hold (parents.h and upsert.h). */
+static void before_removing_value(void)
+{
+	parents_forget();
+	insert_batch_stop();
+}
+
 static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, CommandId command,
 						Snapshot snapshot, Snapshot crosscheck, bool wait, TM_FailureData *failure,
 						LockTupleMode *mode, TU_UpdateIndexes *update_indexes)
@@ -286,6 +354,8 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 		*update_indexes = (TU_UpdateIndexes) changes_indexes;
 		return TM_Ok;
 	}
+	if (may_change_unique_value(rel, tid, slot))
+		before_removing_value();
 	begin_change(&request, STORAGE_UPDATE, rel, command);
 	protocol_put_tid(&request.bytes, tid);
 	request_put_snapshot(&request, crosscheck);
@@ -314,6 +384,7 @@ static TM_Result delete (Relation rel, ItemPointer tid, CommandId command, Snaps
 
 	if (is_self_modified(rel, tid, command, failure))
 		return TM_SelfModified;
+	before_removing_value();
 	if (crosscheck == InvalidSnapshot && wait && write_queue_delete(rel, tid, command, moves))
 	{
 		fetch_note_replaced(rel, tid, command);

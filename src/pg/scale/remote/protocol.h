@@ -69,7 +69,8 @@ typedef enum StorageOp
 	STORAGE_DELETE = 10,
 	STORAGE_LOCK = 11,
 	STORAGE_QUEUED = 12, /* from here on only if cluster_runs_0_7() */
-	STORAGE_RECHECK = 13
+	STORAGE_RECHECK = 13,
+	STORAGE_PROBE = 14
 } StorageOp;
 
 /*

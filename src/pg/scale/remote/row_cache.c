@@ -4,6 +4,7 @@
 #include "row_cache.h"
 
 #include "batch_size.h"
+#include "locked_row.h"
 #include "storage_internal.h"
 
 #include "state/replica/replicas.h"
@@ -160,6 +161,7 @@ void row_cache_note_locked(Relation rel, ItemPointer tid, LockTupleMode mode)
 {
 	CachedRow *entry = find_entry(rel, tid);
 
+	locked_row_note(rel, tid, mode);
 	if (entry != NULL)
 		entry->lock_mode = Max(entry->lock_mode, (int) mode);
 }
@@ -193,6 +195,16 @@ HeapTuple row_cache_find(Relation rel, ItemPointer tid)
 	const CachedRow *entry = find_entry(rel, tid);
 
 	return entry != NULL ? entry->row : NULL;
+}
+
+HeapTuple row_cache_renew(Relation rel, ItemPointer tid)
+{
+	CachedRow *entry = find_entry(rel, tid);
+
+	if (entry == NULL)
+		return NULL;
+	dlist_move_tail(&cache.by_age, &entry->link);
+	return entry->row;
 }
 
 bool row_cache_is_own_and_live(Relation rel, ItemPointer tid)

@@ -43,6 +43,8 @@ extern int row_cache_batch_rows(Size row_bytes);
 
 /* The version or NULL. It is valid until the next request or the next call that adds a version. */
 extern HeapTuple row_cache_find(Relation rel, ItemPointer tid);
+/* The same for a version that will be needed soon, so that older ones are dropped first. */
+extern HeapTuple row_cache_renew(Relation rel, ItemPointer tid);
 /* Whether the transaction has created the version, and has not replaced it. */
 extern bool row_cache_is_own_and_live(Relation rel, ItemPointer tid);
 /* Whether the transaction has locked the version at least in this mode, and has not replaced it. */

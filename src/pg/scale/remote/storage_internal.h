@@ -75,6 +75,8 @@ extern bool cursor_is_started(const Cursor *cursor);
 /* Send a request that describes a scan, and end it. NULL starts a scan without rows. */
 extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
 						 ScanDirection direction);
+/* Start a scan whose result is known to be this row, or none. */
+extern void cursor_start_known(Cursor *cursor, HeapTuple row, ScanDirection direction);
 /* Like cursor_reset(), but keeps the rows if they are all here. */
 extern void cursor_rewind(Cursor *cursor);
 /* The row is valid until the next call. Returns NULL at the end. */
@@ -91,6 +93,11 @@ extern void planner_install(TableAmRoutine *routine);
 
 /* Redirect the callbacks of the table's indexes. This lasts while an index stays open. */
 extern void index_proxies_install(Relation rel);
+extern void index_init_equality_key(ScanKey key, Relation index, int column, Datum value,
+									bool isnull);
+/* Whether two rows have these index values. This waits for their writers. */
+extern bool index_has_duplicate(Relation rel, Relation index, const Datum *values,
+								const bool *nulls);
 /* Raise 23505 if a stored row with these index values has a duplicate. */
 extern void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls);
 /* Whether a row that was just stored may have a duplicate in this index (modify.c). */
@@ -107,8 +114,11 @@ typedef struct RowConflict
 } RowConflict;
 
 extern bool modify_conflict_names(const RowConflict *conflict, Relation index);
-/* Insert rows that row_codec_put() has written. Returns a list of RowConflict. */
+/*
+ * Insert rows that row_codec_put() has written. Returns a list of RowConflict. `tuples` is NIL, or has
+ * the same rows with their placeholders (trigger_rows.h).
+ */
 extern List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows,
-								   int count);
+								   int count, List *tuples);
 
 #endif
