@@ -113,6 +113,21 @@ def a_foreign_key_check_sees_acknowledged_commits(c):
 
 
 @test
+def no_unrelated_row_or_value_is_locked(c):
+    with c.connect(FOLLOWER) as session, c.connect(OTHER) as other:
+        play(Scenario("UPDATE parent SET name = NULL; UPDATE parent SET name = 'one' WHERE id = 2;"
+                      "COMMIT;" + LOCK, "INSERT INTO named VALUES ('one')",
+                      first="CREATE TABLE named (name text REFERENCES parent (name));"
+                            "SET lock_timeout = '10s'"),
+             session, other, lambda: paused(c, FOLLOWER, "applier"),
+             lambda *query: local(c, FOLLOWER, *query))
+        equal(session.value("SELECT count(*) FROM named"), "1")
+        other.execute("COMMIT; SET lock_timeout = '10s'")
+        (_, spare), = session.execute("BEGIN;" + ADD % 1 + ", nextval('child_id_seq')")
+        other.execute("INSERT INTO child (id) VALUES ($1)", spare)
+
+
+@test
 def a_drawn_value_meets_its_duplicate(c):
     coded = "INSERT INTO child (code) VALUES ('x') RETURNING id"
     compare(c, OPEN_DUPLICATE,

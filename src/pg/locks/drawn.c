@@ -166,7 +166,8 @@ static Relation find_plain_target(const QueryDesc *query)
 	Relation rel;
 
 	if (query->operation != CMD_INSERT || !IsA(query->planstate, ModifyTableState) ||
-		plan->onConflictAction != ONCONFLICT_NONE || query->plannedstmt->subplans != NIL)
+		plan->onConflictAction != ONCONFLICT_NONE || query->plannedstmt->subplans != NIL ||
+		contain_volatile_functions((Node *) plan->returningLists))
 		return NULL;
 	rel = ((ModifyTableState *) query->planstate)->resultRelInfo->ri_RelationDesc;
 	if (rel->rd_rel->relkind != RELKIND_RELATION || !RelationIsPermanent(rel) ||

@@ -10,17 +10,18 @@
  * 2. The check does not count as a wait, so the statement's other queries take their own round.
  * 3. The parent is not a partition. Locking a row that has moved to another one raises 40001.
  * 4. No savepoint can undo the lock and leave the check's result uncertified.
+ * 5. The check finds the row by its identity, which names the lock. Another unique value may have
+ *    moved to a different row, and the check would wait for the wrong one and lock it.
  */
 #include "read_internal.h"
 
 #include "foreign_key_query.h"
 
 #include "capture/row.h"
-#include "capture/writeset_internal.h"
 #include "locks/owner.h"
 
-#include "access/table.h"
-#include "utils/rel.h"
+#include "access/xact.h"
+#include "utils/lsyscache.h"
 
 static const QueryDesc *early_check; /* from its start until it runs */
 
@@ -28,21 +29,14 @@ static bool is_covered_by_lock(const QueryDesc *query)
 {
 	LockTupleMode mode;
 	Oid relid;
-	Relation parent;
-	bool covered;
+	StringInfoData key;
 
 	if (foreign_key_query(query->plannedstmt, query->estate) != FOREIGN_KEY_PARENT ||
 		nodedb_read_consistency < READ_STRONG || nodedb_read_consistency == READ_FENCED ||
 		IsSubTransaction() || lock_owner_policy() != LOCK_POLICY_WAIT)
 		return false;
 	relid = row_locked_table(query->plannedstmt, &mode);
-	if (!OidIsValid(relid))
-		return false;
-	parent = table_open(relid, NoLock);
-	covered =
-		!parent->rd_rel->relispartition && relation_entry_full(parent)->info->identity != NULL;
-	table_close(parent, NoLock);
-	return covered;
+	return OidIsValid(relid) && !get_rel_relispartition(relid) && row_key(query, relid, &key);
 }
 
 bool read_parent_is_early(const QueryDesc *query)
