@@ -8,7 +8,8 @@ import os
 import random
 import sys
 
-from harness import Error, equal, fixture, long_test, main, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
+from unprepared import unprepared
 import replicas
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
@@ -166,6 +167,33 @@ def indexes_that_a_writer_lacked(c):
             equal(reader.execute(read), [])
             equal(decide(reader), FAILS, key)
     c.execute(2, "DROP TABLE late")
+
+
+@test
+def an_index_that_one_node_drops(c):
+    c.execute(2, """CREATE ROLE author; ALTER FUNCTION twice OWNER TO author;
+                    CREATE TYPE mood AS ENUM (); CREATE TABLE lost (a int);
+                    CREATE INDEX lost_a ON lost (a)""")
+    with c.connect(3, consistency="local") as repair:
+        repair.execute("SET nodedb.replicate_ddl = off")
+        fails("0A000", repair.execute, "DROP OWNED BY author CASCADE")
+        fails("0A000", repair.execute, "DROP INDEX lost_a")
+        repair.execute("ALTER TYPE mood RENAME TO mislaid")
+        with unprepared(c, 2):
+            c.execute(2, "SET nodedb.schema_wait = 0; CREATE DOMAIN feeling AS mood")
+        poll("a stuck node", lambda: repair.execute(
+            "SELECT 1 FROM nodedb.groups WHERE state = 'not applying'"))
+        repair.execute("DROP INDEX lost_a; ALTER TYPE mislaid RENAME TO mood")
+    c.wait_caught_up()
+    c.wait_ready()
+    c.execute(2, "ALTER TABLE lost SET (fillfactor = 90)")
+    with connect(c, 2) as reader, connect(c, 3) as writer:
+        change = "INSERT INTO lost VALUES (1)"
+        for condition, write in ("a > 0", change), ("a = 1", weaker(change)):
+            reader.execute("BEGIN; SELECT * FROM lost WHERE " + condition)
+            writer.execute(write)
+            equal(decide(reader), FAILS, condition)
+    c.execute(3, "DROP TABLE lost")
 
 
 @test

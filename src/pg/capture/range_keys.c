@@ -4,6 +4,7 @@
 #include "range_keys.h"
 
 #include "index_values.h"
+#include "lost_index.h"
 #include "old_values.h"
 #include "readset.h"
 #include "state/applier/index_notes.h"
@@ -43,6 +44,8 @@ uint64 range_keys_prefix(uint64 prefix, RangeColumn *column, Datum value, bool i
 typedef struct DescribedTable
 {
 	const RelationInfo *info;
+	bool has_lost_index;
+	bool knows_indexes;
 	List *indexes;
 } DescribedTable;
 
@@ -121,12 +124,11 @@ static void forget_table(void *info)
 	(void) hash_search(described, &info, HASH_REMOVE, NULL);
 }
 
-List *range_keys_indexes(Relation rel, const RelationEntry *entry, const RelationInfo *info)
+static DescribedTable *describe_table(Relation rel, const RelationInfo *info)
 {
 	DescribedTable *table;
 	MemoryContextCallback *callback;
-	MemoryContext caller;
-	List *indexes;
+	bool has_lost_index;
 
 	if (described == NULL)
 	{
@@ -135,16 +137,29 @@ List *range_keys_indexes(Relation rel, const RelationEntry *entry, const Relatio
 		described = hash_create("nodedb range indexes", 16, &options, HASH_ELEM | HASH_BLOBS);
 	}
 	if ((table = hash_search(described, &info, HASH_FIND, NULL)) != NULL)
-		return table->indexes;
-	caller = MemoryContextSwitchTo(info->cx);
-	indexes = describe_indexes(rel, info, nd_checksum("range", 5, entry->hash));
-	callback = palloc(sizeof(MemoryContextCallback));
+		return table;
+	has_lost_index = lost_index_is_marked(RelationGetRelid(rel));
+	callback = MemoryContextAlloc(info->cx, sizeof(MemoryContextCallback));
 	*callback = (MemoryContextCallback){.func = forget_table, .arg = (void *) info};
 	MemoryContextRegisterResetCallback(info->cx, callback);
-	MemoryContextSwitchTo(caller);
 	table = hash_search(described, &info, HASH_ENTER, NULL);
-	table->indexes = indexes;
-	return indexes;
+	*table = (DescribedTable){.info = info, .has_lost_index = has_lost_index};
+	return table;
+}
+
+List *range_keys_indexes(Relation rel, const RelationEntry *entry, const RelationInfo *info)
+{
+	DescribedTable *table = describe_table(rel, info);
+
+	if (!table->knows_indexes)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(info->cx);
+
+		table->indexes = describe_indexes(rel, info, nd_checksum("range", 5, entry->hash));
+		table->knows_indexes = true;
+		MemoryContextSwitchTo(caller);
+	}
+	return table->indexes;
 }
 
 /* ---- the running transaction's changes ---- */
@@ -258,6 +273,8 @@ void range_keys_note(Relation rel, const RelationEntry *entry, const RelationInf
 {
 	ListCell *cell;
 
+	if (describe_table(rel, info)->has_lost_index)
+		writeset_values_begin(entry->relid);
 	if (written.serial != writeset_serial())
 	{
 		written.serial = writeset_serial();

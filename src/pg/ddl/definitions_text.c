@@ -19,6 +19,7 @@
 #include "capture/index_values.h"
 #include "capture/value_objects.h"
 #include "capture/writeset_internal.h"
+#include "capture/lost_index.h"
 #include "util/catalog_scan.h"
 
 #include "access/relation.h"
@@ -248,7 +249,8 @@ static List *read_dependencies(const ObjectAddress *object, bool to_object)
 	List *found = NIL;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-		found = lappend(found, GETSTRUCT(heap_copytuple(tuple)));
+		if (!lost_index_is_mark((Form_pg_depend) GETSTRUCT(tuple)))
+			found = lappend(found, GETSTRUCT(heap_copytuple(tuple)));
 	catalog_scan_end(scan);
 	return found;
 }

@@ -16,9 +16,11 @@
 #include "table_locks.h"
 
 #include "hooks.h"
+#include "state/applier/stuck.h"
 #include "state/member/cluster_version.h"
 #include "session/session.h"
 #include "util/process_mode.h"
+#include "capture/lost_index.h"
 #include "capture/writeset_internal.h"
 
 #include "access/genam.h"
@@ -27,6 +29,7 @@
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
+#include "catalog/index.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_attrdef.h"
@@ -69,6 +72,34 @@ note_object(List **list, Oid classid, Oid objid, int subid)
 	MemoryContextSwitchTo(old);
 }
 
+/* With nodedb.replicate_ddl off. ddl_refuse_alone() lets a repair pass, and does not see what DROP OWNED cascades to. */
+static void
+check_local_index_drop(Oid index, int flags)
+{
+	Oid			table = IndexGetRelation(index, true);
+
+	if (!OidIsValid(table) || (flags & PERFORM_DELETION_INTERNAL) || !nodedb_relid_is_distributed(table) ||
+		index_is_unshared(index))
+		return;
+	if (stuck_now())
+	{
+		/* A concurrent drop must be the first write of its transaction. */
+		if (flags & PERFORM_DELETION_CONCURRENTLY)
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot drop replicated index \"%s\" concurrently on one node", get_rel_name(index)),
+					 errdetail("nodedb.replicate_ddl is off."),
+					 errhint("Omit CONCURRENTLY.")));
+		lost_index_mark(table);
+	}
+	else if (IsA(current->stmt, DropOwnedStmt) && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot drop replicated index \"%s\" on one node", get_rel_name(index)),
+				 errdetail("nodedb.replicate_ddl is off."),
+				 errhint("Set nodedb.replicate_ddl = on.")));
+}
+
 void
 ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
@@ -82,6 +113,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		index_unshared_object_access(access, objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
+	if (access == OAT_DROP && classid == RelationRelationId && !nodedb_replicate_ddl && !apply_active)
+		check_local_index_drop(objid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE)
 		note_object(&current->created, classid, objid, subid);
 	else if (access == OAT_POST_ALTER)
