@@ -146,6 +146,19 @@ def results_are_those_of_heap(c):
         compare(c, script, "nodedb.debug_batch_rows = 0", "COMMIT")
 
 
+@test
+def the_next_statement_can_delete_a_long_value_that_was_stored_after_a_trigger(c):
+    create(c, TABLE % 2 + """CREATE TABLE log (id int);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO log VALUES (new.id); RETURN new; END $$;
+        CREATE TRIGGER b BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note()""")
+    for change in ("UPDATE t SET v = repeat('a', 9000) WHERE id = 1",
+                   "UPDATE t SET v = repeat('a', 9000), u = -u WHERE id = 2",
+                   "INSERT INTO t (id, v) VALUES (3, repeat('a', 9000))"):
+        c.execute(coordinator(c), f"BEGIN; {change}; DELETE FROM t WHERE v LIKE 'a%'; COMMIT")
+    equal(c.execute(coordinator(c), "SELECT id FROM t"), [])
+
+
 def count_requests(c, session, *statements):
     """Return the numbers of requests to branches and of lock requests."""
     def totals():

@@ -59,9 +59,14 @@ bool modify_may_conflict(Relation index, ItemPointer tid)
 	return false;
 }
 
+/*
+ * Heap stores TOAST values under the current command ID, which a trigger or a function may have
+ * advanced. Unless it counts as used, the next statement gets the same ID and cannot delete them.
+ */
 static void begin_change(Request *request, StorageOp op, Relation rel, CommandId command)
 {
 	(void) GetCurrentTransactionId(); /* as heap would; reply_get_xid() needs it */
+	(void) GetCurrentCommandId(true);
 	request_begin(request, op, rel);
 	pq_sendint32(&request->bytes, command);
 }

@@ -282,7 +282,8 @@ static void add_change(const QueuedChange *change)
 	appendBinaryStringInfo(&run->request.bytes, change->bytes.data, change->bytes.len);
 	if (change->op != STORAGE_LOCK)
 		run->request.bytes.data[0] = (char) (STORAGE_QUEUED | STORAGE_ROW_EXCLUSIVE);
-	run->request.command = queue.command = GetCurrentCommandId(false);
+	/* New TOAST values use this ID, as in begin_change() of modify.c. */
+	run->request.command = queue.command = GetCurrentCommandId(true);
 	run->version_count += change->op == STORAGE_UPDATE;
 	run->change_count++;
 	run->bytes += bytes;
