@@ -176,9 +176,11 @@ def requests_do_not_grow_with_the_rows(c):
     with Session(c, coordinator(c)) as session:
         session.execute("UPDATE t SET n = 1 WHERE id = 1")
         session.execute("BEGIN")
-        for statement in ("SELECT FROM t WHERE id = 2 FOR UPDATE", "DELETE FROM t WHERE id = 3",
-                          "UPDATE t SET n = 1 WHERE id = 2", "UPDATE t SET n = 2 WHERE id = 2"):
-            equal(count_requests(c, session, statement)[0], 1, statement)
+        for statement, requests in (("SELECT FROM t WHERE id = 2 FOR UPDATE", 1),
+                                    ("DELETE FROM t WHERE id = 3", 1),
+                                    ("UPDATE t SET n = 1 WHERE id = 2", 0),  # it was locked last
+                                    ("UPDATE t SET n = 2 WHERE id = 2", 1)):
+            equal(count_requests(c, session, statement)[0], requests, statement)
         session.execute("COMMIT")
         for statement in ("UPDATE t SET n = n + 1", "UPDATE t SET w = id",
                           "SELECT FROM t FOR UPDATE", "DELETE FROM t USING "
