@@ -331,11 +331,22 @@ static bool examine(Node *node, Examination *exam)
 	return false;
 }
 
+/* The privileges of such a plan list all columns that the view names, even an unused ctid. */
+static bool may_change_view(const Query *query)
+{
+	const ListCell *cell;
+
+	foreach (cell, query->resultRelation != 0 ? query->rtable : NIL)
+		if (lfirst_node(RangeTblEntry, cell)->relkind == RELKIND_VIEW)
+			return true;
+	return false;
+}
+
 List *tid_flow_examine(Query *query)
 {
 	Examination exam = {0};
 
-	if (!names_ctid((Node *) query, NULL))
+	if (!names_ctid((Node *) query, NULL) && !may_change_view(query))
 		return NIL;
 	examine_query(query, &exam);
 	/* Even in a condition, such a function can keep a converted value. */

@@ -91,7 +91,7 @@ static List *named_tables(const VacuumStmt *command)
 
 		if (OidIsValid(relid))
 			relids = list_concat(relids, get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE
-											 ? find_all_inheritors(relid, NoLock, NULL)
+											 ? statistics_list_inheritors(relid)
 											 : list_make1_oid(relid));
 	}
 	return relids;
@@ -265,7 +265,7 @@ static bool has_replicated_rows(Oid relid)
 {
 	ListCell *cell;
 
-	foreach (cell, find_all_inheritors(relid, NoLock, NULL))
+	foreach (cell, statistics_list_inheritors(relid))
 		if (nodedb_relid_is_distributed(lfirst_oid(cell)) ||
 			(get_rel_relkind(lfirst_oid(cell)) == RELKIND_FOREIGN_TABLE &&
 			 ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER))
@@ -376,7 +376,7 @@ static void await_rows(Oid relid)
 	Bitmapset *awaited = bms_make_singleton(PLACEMENT_DEFAULT);
 	ListCell *cell;
 
-	foreach (cell, find_all_inheritors(relid, NoLock, NULL))
+	foreach (cell, statistics_list_inheritors(relid))
 	{
 		NdGroupId group = placement_group(lfirst_oid(cell));
 

@@ -54,6 +54,8 @@ extern uint32 statistics_age(Relation table);
 
 /* Whether a partition, at any level, is stored on only some nodes. This takes no locks. */
 extern bool statistics_parent_is_spread(Oid parent);
+/* Like find_all_inheritors() without locks, which fails if one of the tables is dropped meanwhile. */
+extern List *statistics_list_inheritors(Oid parent);
 /* Whether the partitions have changed enough since the parent was last analyzed. */
 extern bool statistics_parent_is_due(Relation parent);
 /* The sizes of the remote partitions must be current. */

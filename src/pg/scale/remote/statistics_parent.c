@@ -12,6 +12,7 @@
 #include "statistics.h"
 
 #include "placement.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -167,13 +168,30 @@ static void analyze_sample(Relation rel, const Columns *columns, const Sample *s
 
 /* ---- partitions ---- */
 
+List *statistics_list_inheritors(Oid parent)
+{
+	List *relids = list_make1_oid(parent);
+
+	for (int i = 0; i < list_length(relids); i++)
+	{
+		SysScanDesc scan = catalog_scan_by_oid(InheritsRelationId, InheritsParentIndexId,
+											   Anum_pg_inherits_inhparent, list_nth_oid(relids, i));
+		HeapTuple row;
+
+		while ((row = systable_getnext(scan)) != NULL)
+			relids = list_append_unique_oid(relids, ((Form_pg_inherits) GETSTRUCT(row))->inhrelid);
+		catalog_scan_end(scan);
+	}
+	return relids;
+}
+
 bool statistics_parent_is_spread(Oid parent)
 {
 	ListCell *cell;
 
 	if (get_rel_relkind(parent) != RELKIND_PARTITIONED_TABLE)
 		return false;
-	foreach (cell, find_all_inheritors(parent, NoLock, NULL))
+	foreach (cell, statistics_list_inheritors(parent))
 		if (placement_group(lfirst_oid(cell)) != PLACEMENT_DEFAULT)
 			return true;
 	return false;

@@ -28,7 +28,6 @@
 
 #include "access/relation.h"
 #include "access/xact.h"
-#include "catalog/pg_inherits.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -83,7 +82,7 @@ static void cancel_if_blocking(void)
 
 void statistics_yield_table(Oid relid)
 {
-	locked_tables = find_all_inheritors(relid, NoLock, NULL);
+	locked_tables = statistics_list_inheritors(relid);
 	enable_timeout_every(yield_timeout, GetCurrentTimestamp(), YIELD_CHECK_MS);
 }
 
@@ -128,7 +127,7 @@ static bool has_reachable_partitions(Oid parent)
 {
 	ListCell *cell;
 
-	foreach (cell, find_all_inheritors(parent, NoLock, NULL))
+	foreach (cell, statistics_list_inheritors(parent))
 		if (!is_reachable(lfirst_oid(cell)))
 			return false;
 	return true;
