@@ -9,6 +9,8 @@ import re
 import zlib
 from typing import Iterator
 
+# The BRIN tests examine EXPLAIN themselves. Their plans depend on when the statistics arrive.
+PLAN_WARNING = "WARNING:  did not get bitmap indexscan plan"
 RULE = re.compile(r"-+(\+-+)*")
 COUNT = re.compile(r"\(\d+ rows?\)")
 PLAN_HEADING = re.compile(r" *(QUERY PLAN|explain_\w+) *")
@@ -48,6 +50,7 @@ def is_ordered(text: str) -> bool:
 
 def without_plan_effects(old: list[str], new: list[str]) -> tuple[list[str], list[str]]:
     old, new = without_plans(old), without_plans(new)
+    new = [line for line in new if not line.startswith(PLAN_WARNING)]
     orders: dict[tuple[str, ...], list[list[str]]] = {}
     for first, last, _ in result_tables(old):
         orders.setdefault(tuple(sorted(old[first:last])), []).append(old[first:last])
