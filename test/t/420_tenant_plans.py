@@ -182,6 +182,46 @@ def a_cursor_never_reads_the_shard_of_an_earlier_tenant(c):
                     "ROLLBACK; RESET enable_partition_pruning")
 
 
+@test
+def where_current_of_accepts_a_cursor_on_one_shard(c):
+    update = "UPDATE a SET v = -v WHERE CURRENT OF k"
+    with sessions(c) as pair:
+        for tenant, value in enumerate(["0", SETTING, SETTING, "3"]):
+            for lock in "", "FOR UPDATE":
+                query = f"SELECT * FROM a WHERE t = {value} AND id = {tenant + 60} {lock}"
+                compare(pair, f"BEGIN; SET app.t = {tenant}; DECLARE k CURSOR FOR {query}",
+                        "SAVEPOINT s")
+                fails("24000", pair[0].execute, update)
+                compare(pair, "ROLLBACK TO s; FETCH k")
+                fails("24000", pair[0].execute, "DELETE FROM b WHERE CURRENT OF k")
+                compare(pair, "ROLLBACK TO s", update + " RETURNING *",
+                        "WITH d AS (DELETE FROM a WHERE CURRENT OF k RETURNING *) TABLE d",
+                        f"CLOSE k; DO $$DECLARE k CURSOR FOR SELECT * FROM a WHERE t = {value}"
+                        f" {lock}; BEGIN FOR r IN k LOOP {update}; END LOOP; END$$",
+                        "SELECT * FROM a WHERE v < 0 ORDER BY id", "ROLLBACK")
+        compare(pair, "BEGIN; SET plan_cache_mode = force_generic_plan",
+                "DO $$DECLARE k CURSOR (x int) FOR SELECT * FROM a WHERE t = x AND id < 70; BEGIN"
+                f" FOR i IN 0..9 LOOP FOR r IN k (i) LOOP {update}; END LOOP; END LOOP; END$$",
+                "SELECT * FROM a WHERE v < 0 ORDER BY id", "ROLLBACK")
+
+
+@test
+def a_function_that_sets_the_tenant_loses_no_rows(c):
+    total = f"(SELECT sum(v) FROM a WHERE t = {SETTING} AND id > i)"
+    hidden = f"SELECT pg_temp.indirect(i), {total} FROM generate_series(2, 2) i"
+    with sessions(c) as pair:
+        compare(pair, f"SELECT by_setting(i), {total} FROM generate_series(6, 1, -1) i",
+                "CREATE FUNCTION pg_temp.indirect(int) RETURNS bigint LANGUAGE plpgsql"
+                " AS 'BEGIN RETURN by_setting($1); END'")
+        fails("55000", pair[0].execute, hidden)
+        compare(pair, "CREATE FUNCTION pg_temp.tenant() RETURNS int STABLE LANGUAGE plpgsql"
+                f" AS $$BEGIN RETURN {SETTING}; END$$")
+        for change in "by_setting(2)", "set_config('app.t', '2', true)":
+            for value in "pg_temp.tenant()", f"ANY (ARRAY[{SETTING}, 1])":
+                compare(pair, f"SELECT {change}, (SELECT sum(v) FROM a WHERE t = {value})")
+        compare(pair, "SET enable_partition_pruning = off", hidden)
+
+
 def sums(session):
     return [outcome(session, f"EXECUTE q ({tenant})") for tenant in TENANTS]
 

@@ -217,6 +217,24 @@ static bool find_tenant(const RelOptInfo *table, Choice *choice)
 	return false;
 }
 
+static bool has_mutable_key_condition(const RelOptInfo *table)
+{
+	Bitmapset *key = NULL;
+	ListCell *cell;
+
+	pull_varattnos((Node *) table->partexprs[0], table->relid, &key);
+	foreach (cell, table->baserestrictinfo)
+	{
+		Node *condition = (Node *) lfirst_node(RestrictInfo, cell)->clause;
+		Bitmapset *columns = NULL;
+
+		pull_varattnos(condition, table->relid, &columns);
+		if (bms_overlap(columns, key) && contain_mutable_functions(condition))
+			return true;
+	}
+	return false;
+}
+
 /* ---- a join with one shard of another table ---- */
 
 /* The remainder that all values in this column of a shard have in `table`, or TENANT_IS_UNKNOWN. */
@@ -369,7 +387,7 @@ static void prune_by_tenant(PlannerInfo *root, RelOptInfo *table, RelOptInfo *fi
 		current->has_guessed = true;
 	}
 	current->choices = list_append_unique(current->choices, encode_choice(choice));
-	if (choice->remainder == TENANT_IS_UNKNOWN || current->keeps_shards)
+	if (choice->remainder == TENANT_IS_UNKNOWN)
 		return;
 	kept = keep_one_shard(root, table, first, choice->remainder);
 	if (kept < 0)
@@ -394,6 +412,8 @@ static void prune_at_first_shard(PlannerInfo *root, Oid relid, RelOptInfo *rel)
 		prune_by_tenant(root, table, rel, &choice);
 	else if ((remainder = remainder_of_join(root, table)) >= 0)
 		(void) keep_one_shard(root, table, rel, remainder);
+	else if (has_mutable_key_condition(table))
+		current->has_opaque_tenant = true;
 }
 
 void tenant_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
@@ -436,9 +456,6 @@ PlannedStmt *tenant_prune_plan(Query *query, const PlannerCall *call, TenantPrun
 	TenantPruning *outer = current;
 	PlannedStmt *volatile plan = NULL;
 
-	/* WHERE CURRENT OF fails if the cursor lacks one of the shards that the UPDATE has. */
-	if (pruning != NULL)
-		pruning->keeps_shards = query->rowMarks != NIL && (call->options & CURSOR_OPT_FAST_PLAN);
 	current = pruning;
 	PG_TRY();
 	{

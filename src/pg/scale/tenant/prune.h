@@ -16,12 +16,12 @@ typedef struct TenantPruning
 
 	/* The results. */
 	List *choices;
-	bool has_guessed; /* a tenant was unknown, so the plan is good only for its cost */
-	List *shards;	  /* the OIDs of the chosen ones */
-	List *parents;	  /* and of their tables */
+	bool has_opaque_tenant; /* PostgreSQL may prune by a function that can read any setting */
+	bool has_guessed;		/* a tenant was unknown, so the plan is good only for its cost */
+	List *shards;			/* the OIDs of the chosen ones */
+	List *parents;			/* and of their tables */
 
 	/* Private. */
-	bool keeps_shards;
 	Oid guessed_shard; /* until the planner has opened it */
 	List *unused;	   /* range table entries whose lock the planner has taken in vain */
 } TenantPruning;

@@ -6,15 +6,18 @@
  * 2. A cursor reads its first row only if they still hold. Its snapshot may not cover another shard,
  *    so it fails otherwise.
  * 3. A template names no chosen shard, so a statement locks only those of its current tenant.
+ * 4. A plan fails if they no longer hold after its first run, because it may have missed rows.
  */
 #include "tenant.h"
 
 #include "cache.h"
+#include "current_of.h"
 #include "prune.h"
 
 #include "placement.h"
 #include "shmem.h"
 #include "util/planted_bugs.h"
+#include "util/user_code.h"
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
@@ -24,7 +27,10 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/cost.h"
 #include "tcop/pquery.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/formatting.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 /* The elements of a plan's note. A shard plan has only the first. */
@@ -118,15 +124,54 @@ static bool may_scan_shards(Node *node, void *context)
 	return expression_tree_walker(node, may_scan_shards, context);
 }
 
-static bool calls_set_config(Node *node, void *context)
+static bool reads_setting_named_in(Node *node, char *source)
+{
+	const FuncExpr *call = (const FuncExpr *) node;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, FuncExpr) &&
+		(call->funcid == F_CURRENT_SETTING_TEXT || call->funcid == F_CURRENT_SETTING_TEXT_BOOL))
+	{
+		const Const *name = linitial(call->args);
+
+		if (IsA(name, Const) && !name->constisnull)
+			return strstr(source, TextDatumGetCString(name->constvalue)) != NULL;
+	}
+	return expression_tree_walker(node, reads_setting_named_in, source);
+}
+
+/* This recognizes the usual function that sets the tenant. See also invariant 4. */
+static bool wraps_set_config(Oid function, const TenantPruning *pruning)
+{
+	HeapTuple row;
+	bool is_null;
+	char *source;
+	ListCell *cell;
+
+	if (!function_is_user_code(function) || func_volatile(function) != PROVOLATILE_VOLATILE ||
+		!HeapTupleIsValid(row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function))))
+		return false;
+	source = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &is_null));
+	ReleaseSysCache(row);
+	if (strstr(asc_tolower(source, strlen(source)), "set_config") == NULL)
+		return false;
+	foreach (cell, pruning->choices)
+		if (reads_setting_named_in((Node *) tenant_choice_expression(lfirst(cell)), source))
+			return true;
+	return pruning->has_opaque_tenant;
+}
+
+static bool calls_set_config(Node *node, TenantPruning *pruning)
 {
 	if (node == NULL)
 		return false;
-	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_SET_CONFIG)
+	if (IsA(node, FuncExpr) && (((FuncExpr *) node)->funcid == F_SET_CONFIG ||
+								wraps_set_config(((FuncExpr *) node)->funcid, pruning)))
 		return true;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, calls_set_config, context, 0);
-	return expression_tree_walker(node, calls_set_config, context);
+		return query_tree_walker((Query *) node, calls_set_config, pruning, 0);
+	return expression_tree_walker(node, calls_set_config, pruning);
 }
 
 /* The tenant can change after the start, so even PostgreSQL's own pruning would lose rows. */
@@ -193,27 +238,39 @@ PlannedStmt *tenant_plan(Query *query, PlannerCall *call)
 		return tenant_prune_plan(query, call, NULL);
 	unplanned = copyObjectImpl(query);
 	plan = tenant_prune_plan(query, call, &pruning);
+	if ((pruning.has_opaque_tenant || depends_on_settings(pruning.choices)) &&
+		calls_set_config((Node *) unplanned, &pruning))
+		return plan_all_shards(unplanned, call);
 	if (pruning.choices == NIL)
 		return plan;
-	if (depends_on_settings(pruning.choices) && calls_set_config((Node *) unplanned, NULL))
-		return plan_all_shards(unplanned, call);
 	later_planners = call->next;
 	make_template(plan, unplanned, call->options, &pruning);
 	return plan;
 }
 
 /* The planner itself gets no parameters, because the plan is for all tenants of the shard. */
+static PlannedStmt *plan_for_shard(const QueryDesc *query, int more_options)
+{
+	const PlannedStmt *template = query->plannedstmt;
+	int options = (int) get_number(template, NOTE_OPTIONS) | more_options;
+	TenantPruning pruning = {.params = query->params, .is_executing = true};
+	PlannedStmt *plan = tenant_prune_plan(
+		copyObjectImpl(list_nth(get_note(template), NOTE_QUERY)),
+		&(PlannerCall){query->sourceText, options, NULL, later_planners}, &pruning);
+
+	set_note(plan, list_make1(pruning.choices));
+	return plan;
+}
+
 static PlannedStmt *make_shard_plan(const QueryDesc *query, const ShardPlanKey *key)
 {
 	const PlannedStmt *template = query->plannedstmt;
 	List *note = get_note(template);
-	int options = (int) get_number(template, NOTE_OPTIONS) | (key->scrolls ? CURSOR_OPT_SCROLL : 0);
-	TenantPruning pruning = {.params = query->params, .is_executing = true};
-	PlannedStmt *plan = tenant_prune_plan(
-		copyObjectImpl(list_nth(note, NOTE_QUERY)),
-		&(PlannerCall){query->sourceText, options, NULL, later_planners}, &pruning);
+	PlannedStmt *plan = plan_for_shard(query, 0);
 
-	set_note(plan, list_make1(pruning.choices));
+	/* This is the last resort, because WHERE CURRENT OF fails with a Material node. */
+	if (key->scrolls && !ExecSupportsBackwardScan(plan->planTree))
+		plan = plan_for_shard(query, CURSOR_OPT_SCROLL);
 	if (!plan->transientPlan && (!plan->dependsOnRole || template->dependsOnRole))
 		tenant_cache_put(key, plan, GetMemoryChunkContext(note));
 	return plan;
@@ -308,11 +365,27 @@ static bool reads_first_row_of_portal(const QueryDesc *query)
 			(portal->holdStore != NULL && (portal->cursorOptions & CURSOR_OPT_SCROLL)));
 }
 
+/* The query may have got another plan while it ran (session/read_again.c). */
+static void check_tenant_is_unchanged(const QueryDesc *query)
+{
+	if (!tenant_choices_hold(get_choices(query->plannedstmt), query->params, NULL))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("statement has changed a setting that selects its shard"),
+				 errdetail("The statement compares a distribution column with a setting that one "
+						   "of its functions or triggers has changed."),
+				 errhint("Change the setting in a separate statement, or set "
+						 "enable_partition_pruning to off.")));
+}
+
 void tenant_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	const List *choices = get_choices(query->plannedstmt);
+	/* A cursor that has returned rows keeps its shard, whatever the setting is now. */
+	bool is_checked = depends_on_settings(choices) &&
+					  (!query->already_executed || reads_first_row_of_portal(query));
 
-	if (depends_on_settings(choices) && reads_first_row_of_portal(query) &&
+	if (is_checked && reads_first_row_of_portal(query) &&
 		!tenant_choices_hold(choices, query->params, NULL))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -322,7 +395,10 @@ void tenant_executor_run(QueryDesc *query, const ExecutorCall *call)
 						   "changed since the cursor was opened."),
 				 errhint("Change the setting before you open the cursor, or open it with "
 						 "enable_partition_pruning set to off.")));
+	current_of_skip_other_shards(query);
 	executor_next(query, call);
+	if (is_checked)
+		check_tenant_is_unchanged(query);
 }
 
 void tenant_executor_end(QueryDesc *query, const ExecutorCall *call)
