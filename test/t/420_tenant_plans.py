@@ -212,11 +212,14 @@ def a_function_that_sets_the_tenant_loses_no_rows(c):
     with sessions(c) as pair:
         compare(pair, f"SELECT by_setting(i), {total} FROM generate_series(6, 1, -1) i",
                 "CREATE FUNCTION pg_temp.indirect(int) RETURNS bigint LANGUAGE plpgsql"
-                " AS 'BEGIN RETURN by_setting($1); END'")
+                " AS 'BEGIN RETURN by_setting($1); END'", hidden,
+                f"SELECT pg_temp.indirect(i), {total} FROM unnest(ARRAY[2, 3, 4, 1]) i",
+                "SET app.t = 1; ALTER FUNCTION pg_temp.indirect STABLE")
         fails("55000", pair[0].execute, hidden)
+        compare(pair, "ALTER FUNCTION pg_temp.indirect VOLATILE")
         compare(pair, "CREATE FUNCTION pg_temp.tenant() RETURNS int STABLE LANGUAGE plpgsql"
                 f" AS $$BEGIN RETURN {SETTING}; END$$")
-        for change in "by_setting(2)", "set_config('app.t', '2', true)":
+        for change in "by_setting(2)", "pg_temp.indirect(2)", "set_config('app.t', '2', true)":
             for value in "pg_temp.tenant()", f"ANY (ARRAY[{SETTING}, 1])":
                 compare(pair, f"SELECT {change}, (SELECT sum(v) FROM a WHERE t = {value})")
         compare(pair, "SET enable_partition_pruning = off", hidden)

@@ -27,9 +27,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/cost.h"
 #include "tcop/pquery.h"
-#include "utils/builtins.h"
 #include "utils/fmgroids.h"
-#include "utils/formatting.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -124,54 +122,20 @@ static bool may_scan_shards(Node *node, void *context)
 	return expression_tree_walker(node, may_scan_shards, context);
 }
 
-static bool reads_setting_named_in(Node *node, char *source)
+static bool may_set_tenant(Oid function, void *context)
 {
-	const FuncExpr *call = (const FuncExpr *) node;
-
-	if (node == NULL)
-		return false;
-	if (IsA(node, FuncExpr) &&
-		(call->funcid == F_CURRENT_SETTING_TEXT || call->funcid == F_CURRENT_SETTING_TEXT_BOOL))
-	{
-		const Const *name = linitial(call->args);
-
-		if (IsA(name, Const) && !name->constisnull)
-			return strstr(source, TextDatumGetCString(name->constvalue)) != NULL;
-	}
-	return expression_tree_walker(node, reads_setting_named_in, source);
+	return function == F_SET_CONFIG ||
+		   (function_is_user_code(function) && func_volatile(function) == PROVOLATILE_VOLATILE);
 }
 
-/* This recognizes the usual function that sets the tenant. See also invariant 4. */
-static bool wraps_set_config(Oid function, const TenantPruning *pruning)
-{
-	HeapTuple row;
-	bool is_null;
-	char *source;
-	ListCell *cell;
-
-	if (!function_is_user_code(function) || func_volatile(function) != PROVOLATILE_VOLATILE ||
-		!HeapTupleIsValid(row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function))))
-		return false;
-	source = TextDatumGetCString(SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &is_null));
-	ReleaseSysCache(row);
-	if (strstr(asc_tolower(source, strlen(source)), "set_config") == NULL)
-		return false;
-	foreach (cell, pruning->choices)
-		if (reads_setting_named_in((Node *) tenant_choice_expression(lfirst(cell)), source))
-			return true;
-	return pruning->has_opaque_tenant;
-}
-
-static bool calls_set_config(Node *node, TenantPruning *pruning)
+static bool may_change_settings(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	if (IsA(node, FuncExpr) && (((FuncExpr *) node)->funcid == F_SET_CONFIG ||
-								wraps_set_config(((FuncExpr *) node)->funcid, pruning)))
-		return true;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, calls_set_config, pruning, 0);
-	return expression_tree_walker(node, calls_set_config, pruning);
+		return query_tree_walker((Query *) node, may_change_settings, context, 0);
+	return check_functions_in_node(node, may_set_tenant, context) ||
+		   expression_tree_walker(node, may_change_settings, context);
 }
 
 /* The tenant can change after the start, so even PostgreSQL's own pruning would lose rows. */
@@ -239,7 +203,7 @@ PlannedStmt *tenant_plan(Query *query, PlannerCall *call)
 	unplanned = copyObjectImpl(query);
 	plan = tenant_prune_plan(query, call, &pruning);
 	if ((pruning.has_opaque_tenant || depends_on_settings(pruning.choices)) &&
-		calls_set_config((Node *) unplanned, &pruning))
+		may_change_settings((Node *) unplanned, NULL))
 		return plan_all_shards(unplanned, call);
 	if (pruning.choices == NIL)
 		return plan;
