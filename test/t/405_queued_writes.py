@@ -276,6 +276,32 @@ def planted_bugs_are_detected(c):
                       "SET nodedb.debug_remote_bug = lock_index_ignored"), True)
 
 
+@test
+def a_row_is_not_own_because_of_an_equal_transaction_id(c):
+    """After it has read the row, the statement takes the ID that the row has on the replica."""
+    create(c, TABLE % 1)
+    here = coordinator(c)
+    highest = max(int(c.value(node, "SELECT txid_current()")) for node in c)
+    for node in c:
+        c.execute(node, "DO $$BEGIN WHILE txid_current() < %d LOOP COMMIT; END LOOP; END$$"
+                  % (highest + 100 * (node != here)))
+    c.execute(here, "UPDATE t SET n = 0")
+    with Session(c, here) as holder, Session(c, here) as waiter:
+        waiter.execute("""CREATE TEMP TABLE used ();
+            CREATE FUNCTION pg_temp.take_ids() RETURNS int LANGUAGE plpgsql AS $$BEGIN
+                FOR i IN 1..300 LOOP
+                    BEGIN INSERT INTO used SELECT; EXCEPTION WHEN raise_exception THEN END;
+                END LOOP; RETURN 1; END$$""")
+        holder.execute("BEGIN; UPDATE t SET n = n + 1")
+        waiter.start("BEGIN; UPDATE t SET n = n + pg_temp.take_ids(); COMMIT")
+        poll("the wait", lambda: c.value(
+            here, "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1",
+            waiter.pid) == "Lock")
+        holder.execute("COMMIT")
+        outcome = waiter.end()
+    equal(c.value(here, "SELECT n FROM t"), "2", outcome)
+
+
 def end_branch(c, session):
     """Returns whether the session had one."""
     query = "SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'node %, pid ' || $1"

@@ -40,6 +40,7 @@ typedef struct CachedRow
 	CommandId first_command; /* that can lock it; InvalidCommandId: it is not the newest */
 	CommandId replaced_by;
 	int lock_mode; /* in the branch, at the latest after the next request */
+	bool is_own;
 } CachedRow;
 
 static struct
@@ -138,6 +139,8 @@ void row_cache_note_read(HeapTuple row, CommandId first_command, uint64 index)
 	else
 		*entry = (CachedRow){.key = key, .replaced_by = InvalidCommandId, .lock_mode = NOT_LOCKED};
 	entry->row = row;
+	/* Later, this transaction may get an ID that equals the replica's ID of another. */
+	entry->is_own = TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(row->t_data));
 	entry->first_command = first_command;
 	entry->index = index;
 	dlist_push_tail(&cache.by_age, &entry->link);
@@ -166,11 +169,6 @@ void row_cache_note_locked(Relation rel, ItemPointer tid, LockTupleMode mode)
 		entry->lock_mode = Max(entry->lock_mode, (int) mode);
 }
 
-static bool is_own(const CachedRow *entry)
-{
-	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetRawXmin(entry->row->t_data));
-}
-
 /* A version with a provisional ID can be here under its real ID too, and the two are not linked. */
 void row_cache_note_replaced(Relation rel, ItemPointer tid, CommandId command)
 {
@@ -179,7 +177,7 @@ void row_cache_note_replaced(Relation rel, ItemPointer tid, CommandId command)
 	if (protocol_tid_is_provisional(tid))
 		row_cache_forget();
 	entry = find_entry(rel, tid);
-	if (entry == NULL || is_own(entry))
+	if (entry == NULL || entry->is_own)
 		cache.last_replacing_own = Max(cache.last_replacing_own, command);
 	if (entry == NULL || remote_bug == REMOTE_BUG_REPLACED_ROW_LIVE)
 		return;
@@ -211,7 +209,7 @@ bool row_cache_is_own_and_live(Relation rel, ItemPointer tid)
 {
 	const CachedRow *entry = find_entry(rel, tid);
 
-	return entry != NULL && entry->first_command != InvalidCommandId && is_own(entry) &&
+	return entry != NULL && entry->first_command != InvalidCommandId && entry->is_own &&
 		   (!protocol_tid_is_provisional(tid) || cache.last_replacing_own < entry->first_command);
 }
 
@@ -250,7 +248,7 @@ uint64 row_cache_lock_index(NdGroupId group)
 
 static bool may_be_outdated(const CachedRow *entry, uint64 lock_index)
 {
-	return entry->index < lock_index && entry->lock_mode < (int) LockTupleShare && !is_own(entry);
+	return entry->index < lock_index && entry->lock_mode < (int) LockTupleShare && !entry->is_own;
 }
 
 /* The statement is likely to continue with the rows that arrived after this one. */
