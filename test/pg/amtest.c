@@ -609,3 +609,15 @@ void
 subscription_row_applied(Relation rel, TupleTableSlot *slot)
 {
 }
+
+bool
+replicas_are_partial(void)
+{
+	return false;
+}
+
+bool
+replicas_group_is_remote(NdGroupId group)
+{
+	return false;
+}
