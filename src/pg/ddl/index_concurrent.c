@@ -417,6 +417,17 @@ static void commit(void)
 	CommitTransactionCommand();
 }
 
+/* The guard aborts a transaction by canceling its statement, so geterrcode() would give 57014. */
+static int caught_code(const Build *b)
+{
+	ErrorData *error;
+
+	MemoryContextSwitchTo(b->context);
+	error = CopyErrorData();
+	(void) session_take_kick(error);
+	return error->sqlerrcode;
+}
+
 /* The rows of a failed build would otherwise remain until the session ends. */
 static bool is_worth_retrying(const Build *b, int code)
 {
@@ -441,7 +452,7 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 		}
 		PG_CATCH();
 		{
-			if (!is_worth_retrying(b, geterrcode()))
+			if (!is_worth_retrying(b, caught_code(b)))
 				PG_RE_THROW();
 			FlushErrorState();
 			AbortCurrentTransaction();
@@ -809,7 +820,7 @@ static bool try_to_adopt(Build *b, bool may_retry)
 	}
 	PG_CATCH();
 	{
-		if (!may_retry || (geterrcode() != ERRCODE_T_R_SERIALIZATION_FAILURE &&
+		if (!may_retry || (caught_code(b) != ERRCODE_T_R_SERIALIZATION_FAILURE &&
 						   geterrcode() != ERRCODE_T_R_DEADLOCK_DETECTED))
 			PG_RE_THROW();
 		FlushErrorState();
