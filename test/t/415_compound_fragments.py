@@ -6,11 +6,14 @@ planted bug must change an answer.
 """
 import contextlib
 import itertools
+import os
 import random
+import signal
 
-from harness import Error, equal, fixture, long_test, main, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, setup, test
 import replicas
 import untidy
+from workers import stop_when_idle
 
 setup(nodes=3, factor=1, init_options="data_groups => 3", conf=["fsync = off", "jit = off"])
 LEVELS = "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"
@@ -97,6 +100,25 @@ class Pair(contextlib.ExitStack):
         self.sharded.execute("SET nodedb.debug_read_bug = " + bug)
         assert self.sharded.execute(query) != self.plain.execute(query), self.plan(query)
         self.sharded.execute("RESET nodedb.debug_read_bug")
+
+
+@long_test
+def a_lagging_replica_shows_no_older_reference_rows(c):
+    with Pair(c) as pair, contextlib.ExitStack() as undo:
+        pair.run(TENANT_JOIN)
+        c.wait_caught_up()
+        pair.sharded.execute("SET nodedb.read_consistency = local")
+        undo.callback(c.execute, 1, "UPDATE kind SET n = n - 100")
+        for node in 2, 3:
+            applier = int(c.value(node, "SELECT pid FROM pg_stat_activity WHERE backend_type ="
+                                  " 'nodedb applier' AND datname = current_database()"))
+            stop_when_idle(applier)
+            undo.callback(os.kill, applier, signal.SIGCONT)
+        c.execute(1, "UPDATE kind SET n = n + 100")
+        stale = pair.sharded.execute("SET LOCAL nodedb.debug_read_bug = no_wait;" + TENANT_JOIN)
+        equal(stale, pair.plain.execute(TENANT_JOIN))
+        pair.sharded.execute("SET statement_timeout = 300")
+        fails(("57014", "57P03"), pair.sharded.execute, TENANT_JOIN)
 
 
 @test

@@ -107,7 +107,8 @@ static NdNodeId node_of_query(const QueryDesc *query, const Bitmapset *groups)
 		!remote_view_plan_sends_references(query->plannedstmt))
 		return node_of(groups);
 	/* At every level, the branch shows the reference rows that the session has seen or locked here. */
-	remote_require(PLACEMENT_DEFAULT, commit_base(PLACEMENT_DEFAULT));
+	if (read_bug != READ_BUG_NO_WAIT)
+		remote_require(PLACEMENT_DEFAULT, commit_base(PLACEMENT_DEFAULT));
 	return node_of(bms_del_member(bms_copy(groups), PLACEMENT_DEFAULT));
 }
 
