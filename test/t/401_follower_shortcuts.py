@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """The shortcuts that save a follower's round trips give the results of one server.
 
-They are in locks/drawn.c, session/read_parent.c and session/read_change.c. Each scenario runs on
-plain PostgreSQL, and on a follower that has not applied another node's commit. Planted bugs
+They are in locks/drawn.c and session/read_parent.c. Each scenario runs on plain PostgreSQL,
+and on a follower that has not applied another node's commit. Planted bugs
 (nodedb.debug_read_bug) show that the scenarios reach the shortcuts.
 """
 import collections
@@ -145,7 +145,7 @@ def a_drawn_value_meets_its_duplicate(c):
 
 
 @test
-def only_a_locked_row_is_changed_without_waiting(c):
+def a_change_after_a_row_lock_sees_acknowledged_commits(c):
     compare(c, Scenario(REFILL, SELL, first=LOCK.replace("id = 1", "id = 2")),
             Scenario(REFILL, SELL, first=LOCK.replace("FOR UPDATE", "FOR KEY SHARE")),
             Scenario(REFILL, SELL, first=LOCK.replace("id = 1", "id = 1 AND stock > 0")),
@@ -160,11 +160,14 @@ def only_a_locked_row_is_changed_without_waiting(c):
 def a_lost_lock_gives_no_stale_result(c):
     lost = Scenario(SKIP_LOCKS + "; " + REFILL, SELL, first=LOCK)
     equal(on_follower(c, lost)[0], "40001")
-    equal(on_follower(c, lost, "no_confirmation")[0], "23514")
+    equal(on_follower(c, lost._replace(statement=REFILL + " AND stock = 0"))[0], "40001")
     reading = lost._replace(statement="SELECT stock FROM parent WHERE id = 1")
     equal(on_follower(c, reading)[0], "40001")
     orphan = Scenario(SKIP_LOCKS + "; DELETE FROM parent WHERE id = 1", ADD % 1)
-    equal({"40001", "23503"}.isdisjoint(map(str, on_follower(c, orphan))), False)
+    locked = orphan._replace(first=LOCK)
+    equal(on_follower(c, locked, "no_confirmation")[0], [("2",)])
+    for scenario in orphan, locked:
+        equal(on_follower(c, scenario)[0] in ("40001", "23503"), True, str(scenario))
     compare(c, orphan._replace(first="BEGIN; SAVEPOINT s"),
             orphan._replace(first="SET nodedb.read_consistency = fenced; BEGIN"))
 

@@ -6,6 +6,7 @@ in a node-local database. 411_request_counts.py shows that the batches are used.
 """
 from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 from lock_sessions import Load, Sessions
+from scenario import SKIP_LOCKS
 import replicas
 import untidy
 
@@ -253,19 +254,30 @@ def a_transaction_notices_that_it_removed_a_newer_version_of_the_parent(c):
 @test
 def a_locked_row_is_shown_only_to_later_snapshots(c):
     find = "SELECT n FROM parent WHERE t = 1 AND id = 1"
-    for bug, expected in (("none", "0"), ("stale_probe", "1")):
+    c.execute(1, RESET)
+    with Sessions(c) as s:
+        t = s.on(HERE, "SET nodedb.pushdown = off; SET enable_seqscan = off")
+        t.run("BEGIN; DECLARE earlier CURSOR FOR " + find)
+        s.on(1, "UPDATE parent SET n = 1")
+        t.run(find + " FOR UPDATE")
+        equal(t.run("FETCH earlier"), [("0",)])
+        for condition, rows in (("id = 9", []), ("id = 1 AND n = 0", []),
+                                ("id = 1", [("2",)]), ("id = 1", [("3",)])):
+            equal(t.run(f"UPDATE parent SET n = n + 1 WHERE t = 1 AND {condition} RETURNING n"),
+                  rows)
+
+
+@test
+def a_lost_lock_gives_no_stale_result(c):
+    row = " WHERE t = 1 AND id = 1"
+    for statement in ("UPDATE parent SET n = 1" + row, "SELECT FROM parent" + row + " FOR UPDATE",
+                      "INSERT INTO child VALUES (1, 2, 1)"):
         c.execute(1, RESET)
-        with Sessions(c) as s:
-            t = with_bug(s, bug)
-            t.run("SET nodedb.pushdown = off; SET enable_seqscan = off")
-            t.run("BEGIN; DECLARE earlier CURSOR FOR " + find)
-            s.on(1, "UPDATE parent SET n = 1")
-            t.run(find + " FOR UPDATE")
-            equal(t.run("FETCH earlier"), [(expected,)], bug)
-            for condition, rows in (("id = 9", []), ("id = 1 AND n = 0", []),
-                                    ("id = 1", [("2",)]), ("id = 1", [("3",)])):
-                equal(t.run(f"UPDATE parent SET n = n + 1 WHERE t = 1 AND {condition} RETURNING n"),
-                      rows)
+        with c.connect(HERE) as session:
+            session.execute("SET enable_seqscan = off; BEGIN")
+            session.execute("SELECT FROM parent" + row + " FOR UPDATE")
+            c.execute(1, SKIP_LOCKS + "; DELETE FROM parent" + row)
+            fails("40001", session.execute, statement)
 
 
 def upsert_behind_another(c, setting, meanwhile=lambda session: None):

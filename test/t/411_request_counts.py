@@ -86,7 +86,7 @@ def a_new_order(c):
             yield f"UPDATE supply SET n = n - 5 WHERE t = 1 AND id = {item}"
             yield f"INSERT INTO line VALUES (1, {run * 10 + item}, {200 + run}, 1)"
         yield "COMMIT"
-    check_requests(c, 40, statements, runs=6)
+    check_requests(c, 46, statements, runs=6)
 
 
 @test

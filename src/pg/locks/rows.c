@@ -508,7 +508,7 @@ void row_locks_prefetch(QueryDesc *query)
 		ActivePortal->name[0] != '\0')
 		return;
 	entry = relation_entry(relid);
-	/* A foreign key check takes no round here (session/read_parent.c). */
+	/* A foreign key check takes its lock before it waits (session/read_parent.c). */
 	if (mode == LockTupleKeyShare && InNoForceRLSOperation() &&
 		!replicas_group_is_remote(entry->group))
 		return;

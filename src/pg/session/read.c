@@ -13,7 +13,7 @@
  * gets 40001.
  * SELECT 1, the plain INSERT of VALUES, and in READ COMMITTED catalogues and local tables wait for nothing; nor do most changes of one row where this node leads
  * its group (read_change.c), and a SELECT of the row that its transaction has just changed (read_own.c).
- * A foreign key check waits only if it finds no parent (read_parent.c).
+ * A foreign key check waits after it has looked for its parent (read_parent.c).
  * A wait need not include a round if the transaction has taken one (read_rounds.c).
  * Where groups can be remote, read_partial.c decides first, and uses the rules above for local groups.
  *
@@ -389,8 +389,6 @@ read_before_statement(QueryDesc *query, bool must_read)
 	renewable = read_is_renewable(query);
 	if (read_change_is_early(query, must_read || !renewable) || (!must_read && renewable && (read_own_suffices(query) || read_parent_is_early(query))))
 		return;
-	if (renewable)
-		read_own_note_lock(query);
 	if (!renewable)
 	{
 		/* Nested under the snapshot of an outer query that has waited, in an earlier message (Bind, then Execute): it reads what that one reads. */
@@ -780,6 +778,8 @@ run_insert(QueryDesc *query, const ExecutorCall *call)
 	MemoryContext context = CurrentMemoryContext;
 
 	read_duplicate_forget();
+	if (concerned())
+		read_parent_ask_ahead(query);
 	PG_TRY();
 	{
 		executor_next(query, call);
@@ -809,6 +809,8 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 		run_insert(query, call);
 	else
 		executor_next(query, call);
+	if (is_early_check)
+		read_parent_confirm(query);
 	is_early_check |= nodedb_read_consistency >= READ_STRONG && OidIsValid(writeset_checked_reference);
 	if (is_early_check || nodedb_read_consistency == READ_TRANSACTION)
 		repeat_foreign_key_check(query, call, is_early_check);

@@ -8,9 +8,6 @@
  * rather wait than fail. So the wait is skipped only on the leader of the row's group, which learns
  * of every commit first and knows what remains to be applied. Only a deposed leader can be wrong.
  *
- * On any node, it is also skipped for a row that the transaction has locked after a wait
- * (read_own.c). Only a lost lock can make that row stale.
- *
  * The statement need not wait for other local sessions that are about to commit, unless they change
  * the same row. PostgreSQL computes the new row and checks its constraints before it waits for the
  * row's lock, so it could fail on a version that other nodes no longer show.
@@ -22,22 +19,19 @@
  *    again. Up to that point it has changed nothing, fired no trigger and called no volatile
  *    function in its conditions.
  * 3. An error may be caused by a stale row. It is reported only if this node is confirmed to have
- *    been the leader throughout, or has caught up while the row was locked. Otherwise it becomes a
- *    serialization failure.
+ *    been the leader throughout. Otherwise it becomes a serialization failure.
  * 4. Nested queries do their own waiting.
  * 5. A row that another transaction has changed, committed or not, counts as not found.
  */
 #include "read_internal.h"
 
 #include "capture/row.h"
-#include "capture/writeset_internal.h"
+#include "capture/writeset.h"
 #include "state/replica/replicas.h"
 #include "state/commit/read_index.h"
 #include "shmem.h"
 
 #include "access/htup_details.h"
-#include "access/sysattr.h"
-#include "access/table.h"
 #include "access/xact.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
@@ -55,7 +49,7 @@ static struct
 	QueryDesc *query;
 	LocalTransactionId lxid;
 	NdGroupId group;
-	uint64 term; /* 0: it relies on the row's lock */
+	uint64 term;
 } early;
 
 /* Those of foreign keys do not count for an UPDATE. They fire afterward, and only for a row. */
@@ -95,37 +89,6 @@ static bool changes_one_row(const QueryDesc *query, Oid relid, StringInfo key)
 		   !contain_volatile_functions((Node *) outerPlan(plan->planTree)->qual);
 }
 
-static bool is_unique_column(const RelationInfo *info, int column)
-{
-	int member = column - FirstLowInvalidHeapAttributeNumber;
-	bool found = bms_is_member(member, info->identity->atts);
-
-	for (int i = 0; i < info->n_uniques; i++)
-		found |= bms_is_member(member, info->uniques[i]->atts);
-	return found;
-}
-
-/* Could a constraint compare the new version with other rows? Those may be stale. */
-static bool may_meet_other_rows(const QueryDesc *query, Oid relid)
-{
-	const ModifyTable *plan = (const ModifyTable *) query->plannedstmt->planTree;
-	const RelationInfo *info;
-	Relation rel;
-	ListCell *cell;
-	bool meets;
-
-	if (query->operation == CMD_DELETE)
-		return false;
-	rel = table_open(relid, NoLock);
-	info = relation_entry_full(rel)->info;
-	meets = info->exclusive || is_unique_column(info, InvalidAttrNumber) || /* the whole row */
-			(rel->rd_att->constr != NULL && rel->rd_att->constr->has_generated_stored);
-	foreach (cell, (List *) linitial(plan->updateColnosLists))
-		meets |= is_unique_column(info, lfirst_int(cell));
-	table_close(rel, NoLock);
-	return meets;
-}
-
 /*
  * Return the current term if this node leads the group, and every committed entry is either applied
  * or about to be committed by a local session. Otherwise return 0.
@@ -150,7 +113,6 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 {
 	StringInfoData key;
 	Oid relid;
-	bool is_locked;
 
 	early.query = NULL;
 	if (must_read || nodedb_read_consistency < READ_STRONG ||
@@ -165,11 +127,9 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	early.term = caught_up_leader_term(early.group);
 	if ((early.term == 0 && !IsTransactionBlock()) || !changes_one_row(query, relid, &key))
 		return false;
-	is_locked =
-		early.term == 0 && read_own_holds(relid, &key) && !may_meet_other_rows(query, relid);
 	if (IsTransactionBlock())
 		read_own_begin(query, relid, &key, early.group, early.term);
-	if (early.term == 0 && !is_locked)
+	if (early.term == 0)
 		return false;
 	early.query = query;
 	early.lxid = pg_lxid(MyProc);
@@ -220,13 +180,6 @@ void read_change_failed(void)
 	if (!read_error_may_depend_on_rows())
 		return;
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
-	if (early.term == 0)
-	{
-		/* If the row is stale, the applier now waits for its lock, which raises 40001. */
-		if (read_bug != READ_BUG_NO_CONFIRMATION)
-			read_know(early.group);
-		return;
-	}
 	read_confirm(early.group, NULL);
 	if (read_index_leads(early.group, &commit) != early.term)
 		ereport(ERROR,

@@ -56,6 +56,8 @@ typedef enum ReadWait
  * ereports 57P03: no majority, or not caught up, within nodedb.commit_timeout.
  */
 extern ReadWait read_wait(const ReadGroups *groups, bool lets_go);
+/* Wait for a round that has been requested, and until this node has applied its index. */
+extern void read_wait_asked(NdGroupId group, const ReadIndexRequest *asked);
 /* True until the raft worker has opened the log. Only sessions that connect with "local" or "session" exist then. */
 extern bool read_groups_are_unknown(void);
 /* Wait until that is over. Raises 57P03 after the level's timeout, and 55000 if the start has failed. */
@@ -203,13 +205,13 @@ extern void read_change_failed(void);
 extern bool read_parent_is_early(const QueryDesc *query);
 /* Call this once, when a query runs. Returns true if it is such a check. */
 extern bool read_parent_runs_early(const QueryDesc *query);
+/* After such a check has run. If it has found a row, wait until that row is known to be current. */
+extern void read_parent_confirm(const QueryDesc *query);
+/* An INSERT is about to run. Start the round that its checks will need. */
+extern void read_parent_ask_ahead(const QueryDesc *query);
 
 /* ---- read_own.c ---- */
 
-/* READ COMMITTED: this statement waits. If it then locks one row against updates, remember the row. */
-extern void read_own_note_lock(const QueryDesc *query);
-/* Whether that row, or the row last changed after a wait, has this key. */
-extern bool read_own_holds(Oid relid, const StringInfoData *key);
 /* This statement of a block is about to change the row with this key. term: as whose leader it does not wait; 0: it waits. */
 extern void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key, NdGroupId group, uint64 term);
 /* Before every statement, which may have the address of one that never ran. */

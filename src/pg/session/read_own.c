@@ -11,18 +11,14 @@
  * applied. If the session also read back its previous change to this table, it starts the round
  * when the change begins, so the round has usually finished before the SELECT.
  *
- * A row that SELECT FOR UPDATE has locked after a wait is current too, which read_change.c uses.
- * Reading it again still waits, because a transaction that only locks is not certified.
- *
  * Invariants:
  * 1. No value of the row is returned until a round has ended that began after the client sent the
- *    statement that locked the row.
+ *    statement that changed the row.
  * 2. The change found the row, and cannot be undone without aborting the transaction.
  */
 #include "read_internal.h"
 
 #include "capture/row.h"
-#include "capture/writeset.h"
 #include "state/commit/read_index.h"
 
 #include "access/xact.h"
@@ -36,7 +32,6 @@ static struct
 	LocalTransactionId lxid;
 	const QueryDesc *query; /* until it has run */
 	bool found;
-	bool only_locked;
 	bool read; /* the transaction has read the row back */
 	Oid relid;
 	NdGroupId group;
@@ -70,7 +65,7 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 		read_last = own.relid;
 	else if (own.relid == read_last)
 		read_last = InvalidOid;
-	own.found = own.read = own.only_locked = false;
+	own.found = own.read = false;
 	own.query = NULL;
 	if (key->len > KEY_BYTES_MAX)
 		return;
@@ -90,32 +85,9 @@ void read_own_begin(const QueryDesc *query, Oid relid, const StringInfoData *key
 		read_index_ask(&own.request, group + 1, false, bms_make_singleton((int) group));
 }
 
-void read_own_note_lock(const QueryDesc *query)
-{
-	LockTupleMode mode;
-	StringInfoData key;
-	Oid relid;
-
-	/* The rollback of a subtransaction would release the lock. */
-	if (query->operation != CMD_SELECT || nodedb_read_consistency < READ_STRONG ||
-		!IsTransactionBlock() || IsSubTransaction())
-		return;
-	relid = row_locked_table(query->plannedstmt, &mode);
-	if (!OidIsValid(relid) || mode < LockTupleNoKeyExclusive || !row_key(query, relid, &key))
-		return;
-	read_own_begin(query, relid, &key, writeset_group(relid), 0);
-	own.only_locked = true;
-}
-
 static bool has_key(const StringInfoData *key)
 {
 	return key->len == own.key_len && memcmp(key->data, own.key, key->len) == 0;
-}
-
-bool read_own_holds(Oid relid, const StringInfoData *key)
-{
-	return own.found && own.lxid == pg_lxid(MyProc) && own.term == 0 && own.relid == relid &&
-		   has_key(key);
 }
 
 void read_own_starting(const QueryDesc *query)
@@ -146,7 +118,7 @@ static bool reads_the_row(const QueryDesc *query)
 
 bool read_own_suffices(const QueryDesc *query)
 {
-	if (!own.found || own.only_locked || own.lxid != pg_lxid(MyProc) || !reads_the_row(query))
+	if (!own.found || own.lxid != pg_lxid(MyProc) || !reads_the_row(query))
 		return false;
 	own.read = true;
 	session_check_doomed();

@@ -468,6 +468,13 @@ read_confirm(NdGroupId group, const ReadIndexRequest *asked)
 }
 
 void
+read_wait_asked(NdGroupId group, const ReadIndexRequest *asked)
+{
+	if (!wait_applied(group, confirm_one(group, asked)))
+		read_raise_in_the_way();
+}
+
+void
 read_confirm_groups(const ReadGroups *groups)
 {
 	confirm(groups, read_groups(), NULL, begin_wait(nodedb_commit_timeout));

@@ -10,7 +10,6 @@
  */
 #include "index_limits.h"
 #include "insert_batch.h"
-#include "locked_row.h"
 #include "storage_internal.h"
 
 #include "state/replica/row_storage.h"
@@ -117,17 +116,11 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 {
 	const StringInfoData *filter;
 	Request request;
-	HeapTuple row;
 
 	/* The planner looks for the ends of an index under this snapshot, and can do without them. */
 	if (fetch->empty || scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE)
 	{
 		cursor_start(fetch->cursor, NULL, NULL, direction);
-		return;
-	}
-	if ((row = locked_row_find(scan)) != NULL)
-	{
-		cursor_start_known(fetch->cursor, row, direction);
 		return;
 	}
 	filter = request_find_filter(scan);

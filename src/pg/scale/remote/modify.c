@@ -13,6 +13,7 @@
 #include "sent_values.h"
 #include "storage_internal.h"
 #include "trigger_rows.h"
+#include "view.h"
 #include "write_queue.h"
 
 #include "capture/old_values.h"
@@ -153,7 +154,7 @@ static List *put_parent_probes(Request *request, TupleTableSlot *slot)
 	bool is_copy;
 	List *probes = parents_probes_for(request->rel, ExecFetchSlotHeapTuple(slot, true, &is_copy));
 
-	probe_put(request, probes, SnapshotSelf);
+	probe_put(request, probes, &remote_view_current_rows);
 	return probes;
 }
 

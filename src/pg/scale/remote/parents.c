@@ -6,6 +6,7 @@
 #include "probe.h"
 #include "row_cache.h"
 #include "trigger_rows.h"
+#include "view.h"
 
 #include "shmem.h"
 #include "state/replica/replicas.h"
@@ -81,10 +82,14 @@ void parents_forget(void)
 
 static Hint *find_hint(Parent *parent)
 {
+	static TimestampTz message; /* of the hints */
 	ProbeValueName name = {keys_value(parent->index, parent->key), parent->index->indexoid};
 	Hint *hint;
 	bool found;
 
+	if (message != GetCurrentStatementStartTimestamp() && !IsolationUsesXactSnapshot())
+		parents_forget();
+	message = GetCurrentStatementStartTimestamp();
 	if (hints == NULL)
 	{
 		static MemoryContextCallback on_delete = {.func = note_hints_freed};
@@ -339,7 +344,7 @@ static void probe_parents(const TriggerData *event)
 	add_parents(event->tg_relation, event->tg_trigtuple, &search);
 	trigger_rows_visit_next(event->tg_relation, &event->tg_trigslot->tts_tid, search.timing,
 							add_parents, &search);
-	probe_send(search.probes, SnapshotSelf);
+	probe_send(search.probes, &remote_view_current_rows);
 }
 
 /* ---- checking ---- */

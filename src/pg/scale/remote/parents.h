@@ -11,6 +11,8 @@
  * 2. The lock is taken when the trigger fires, through the table access method.
  * 3. All hints are forgotten when the transaction deletes a remote row or changes a unique value. KEY
  *    SHARE on an older version would not notice that this transaction has removed a newer one.
+ * 4. In READ COMMITTED, a probe waits like any read, and its hint serves only that client message.
+ *    The check is therefore not stale even if a cluster lock was lost.
  */
 #ifndef NODEDB_REMOTE_PARENTS_H
 #define NODEDB_REMOTE_PARENTS_H

@@ -4,7 +4,6 @@
 #include "row_cache.h"
 
 #include "batch_size.h"
-#include "locked_row.h"
 #include "storage_internal.h"
 
 #include "state/replica/replicas.h"
@@ -164,7 +163,6 @@ void row_cache_note_locked(Relation rel, ItemPointer tid, LockTupleMode mode)
 {
 	CachedRow *entry = find_entry(rel, tid);
 
-	locked_row_note(rel, tid, mode);
 	if (entry != NULL)
 		entry->lock_mode = Max(entry->lock_mode, (int) mode);
 }

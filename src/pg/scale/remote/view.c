@@ -9,6 +9,7 @@
 #include "libpq/pqformat.h"
 #include "utils/snapmgr.h"
 
+SnapshotData remote_view_current_rows = {SNAPSHOT_SELF};
 RemoteViewSource remote_view_source;
 bool (*remote_view_plan_sends_references)(const struct PlannedStmt *statement);
 
@@ -28,8 +29,8 @@ void remote_view_put_snapshot(StringInfo out, NdGroupId group, Snapshot snapshot
 	pq_sendbyte(out, snapshot != NULL);
 	if (snapshot == NULL)
 		return;
-	if (snapshot->snapshot_type == SNAPSHOT_DIRTY && ActiveSnapshotSet() &&
-		!IsolationUsesXactSnapshot())
+	if ((snapshot->snapshot_type == SNAPSHOT_DIRTY || snapshot == &remote_view_current_rows) &&
+		ActiveSnapshotSet() && !IsolationUsesXactSnapshot())
 		view = GetActiveSnapshot();
 	pq_sendbyte(out, snapshot->snapshot_type);
 	pq_sendint32(out, snapshot->curcid);

@@ -36,6 +36,9 @@ typedef enum ViewKind
  */
 extern void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot);
 
+/* SnapshotSelf for a scan that must see what was committed before its statement began. */
+extern SnapshotData remote_view_current_rows;
+
 /* Any snapshot or NULL, with its view and command ID, for storage_get_snapshot() in a branch. */
 extern void remote_view_put_snapshot(StringInfo out, NdGroupId group, Snapshot snapshot);
 
