@@ -190,6 +190,18 @@ REVOKE ALL ON FUNCTION share_settings, share_hba, show_node_settings FROM PUBLIC
 GRANT EXECUTE ON FUNCTION show_node_settings TO pg_read_all_settings;
 GRANT SELECT ON setting_differences TO pg_read_all_settings;
 
+-- ---- sharded tables as the application sees them (src/pg/shards/as_table.h) ----
+
+CREATE FUNCTION shard_kind(relation oid) RETURNS "char"
+	AS 'MODULE_PATHNAME', 'nodedb_shard_kind' LANGUAGE C STABLE STRICT PARALLEL SAFE;
+COMMENT ON FUNCTION shard_kind IS 'Classifies a relation for catalog listings (internal).';
+CREATE FUNCTION enum_label_hash(value anyenum, seed bigint) RETURNS bigint
+	AS 'MODULE_PATHNAME', 'nodedb_enum_label_hash' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
+COMMENT ON FUNCTION enum_label_hash IS 'Hashes an enum distribution column (internal).';
+GRANT EXECUTE ON FUNCTION shard_kind, enum_label_hash TO PUBLIC;
+CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
+	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
+
 -- ---- PostgreSQL major upgrades (src/pg/state/member/major_upgrade.h) ----
 
 CREATE FUNCTION set_upgrade_target(major int) RETURNS void

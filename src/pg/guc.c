@@ -19,6 +19,7 @@
 #include "state/member/listen_address.h"
 #include "state/member/zone.h"
 
+#include "shard_tree.h"
 #include "stop_event.h"
 #include "state/commit/transaction_limits.h"
 
@@ -114,6 +115,13 @@ check_idempotency_key(char **value, void **extra, GucSource source)
 		return true;
 	GUC_check_errdetail("An idempotency key can be at most %d bytes long.", IDEMPOTENCY_KEY_BYTES);
 	return false;
+}
+
+static void
+assign_show_shards(bool value, void *extra)
+{
+	if (value != nodedb_show_shards)
+		ResetPlanCache();
 }
 
 static bool
@@ -674,6 +682,11 @@ static const Setting settings[] = {
 	 "A smaller table is locked while its rows are copied to the shards, because that method is "
 	 "faster. Lower the value if even a short lock is a problem.",
 	 INT_VALUE(&nodedb_shard_online_size, 8192, 0, MAX_KILOBYTES)},
+	{"nodedb.show_shards", PGC_USERSET, 0,
+	 "Shows shards in catalog listings and errors.",
+	 "Turn it on to see shards as the partitions that they are, for example in psql's \\dt.",
+	 BOOL_VALUE(&nodedb_show_shards, false),
+	 .assign_bool = assign_show_shards},
 	{"nodedb.keep_all_data", PGC_SIGHUP, 0,
 	 "Makes this node hold every data group, whatever the replication factor is.",
 	 "Turn it on for a node that takes physical backups or serves logical replication. The node "

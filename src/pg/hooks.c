@@ -13,8 +13,11 @@
  */
 #include "hooks.h"
 
+#include "ddl/shard_errors.h"
 #include "scale/remote/write_queue.h"
 #include "scale/tenant/tenant.h"
+#include "shards/as_table.h"
+#include "shards/partitioned.h"
 #include "state/member/conversion.h"
 #include "shmem.h"
 
@@ -62,6 +65,7 @@ static ObjectAccessHook later_object_access, earlier_object_access;
 /* ---- hooks that enclose the later rows, outermost first ---- */
 
 static UtilityHook *const outer_utility_rows[] = {
+	shard_errors_utility,  /* names the application's table in an error, instead of a shard */
 	retry_utility,		   /* sees all that an attempt does, to know whether it may run again */
 	catalog_guard_utility, /* must enclose every hook that writes to a catalog */
 	adoption_utility,	   /* applies stored settings that have changed since the login */
@@ -79,7 +83,10 @@ static UtilityHook *const inner_utility_rows[] = {
 	restore_utility,			/* adapts or refuses the command before it is recorded */
 	subscription_utility,		/* replicates the result of a command on a subscription */
 	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
+	shard_statements_utility,	/* turns COPY TO of a sharded table into a query */
+	partitioned_utility,		/* shards a new partition with a second command */
 	ddl_utility,				/* reserves and records it, so the rest runs in log order */
+	shard_commands_utility,		/* passes a command on to the shards */
 	database_utility,			/* replicates commands on databases */
 	trust_keys_utility,			/* keeps a replay from validating foreign keys */
 	index_maintenance_utility,	/* skips a REINDEX that has nothing left to rebuild */
@@ -100,6 +107,8 @@ static UtilityHook *const inner_utility_rows[] = {
 static ExecutorRow outer_executor_rows[] = {
 	/* Only in a parallel applier: gives up if an index function reads a table. */
 	{parallel_applier_executor_start},
+	/* Names the application's table in an error, instead of a shard. */
+	{NULL, shard_errors_executor, shard_errors_executor},
 	/* Runs the whole statement again, so it must enclose everything that a session runs. */
 	{retry_executor_start, retry_executor_run, retry_executor_finish, retry_executor_end},
 	/* Replaces a template with the plan for the tenant's shard, which all later rows must see. */
@@ -139,10 +148,13 @@ static ExecutorRow inner_executor_rows[] = {
 	{NULL, write_queue_executor_run, write_queue_executor_run},
 	/* Batches an INSERT's remote rows. It is inside read.c, which must see their errors. */
 	{insert_batch_executor_start, insert_batch_executor_run},
+	/* Lets an INSERT into a sharded table return xmin and xmax. */
+	{shard_statements_executor_start},
 	{earlier_executor, earlier_executor, earlier_executor, earlier_executor},
 };
 
 static PlannerHook *const inner_planner_rows[] = {
+	shard_statements_plan,	/* hides shards from listings, and includes them despite ONLY */
 	tenant_plan,			/* plans one shard, and runs the rest again for each other one */
 	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
 	extension_queries_plan, /* keeps the roles that an extension's script reads unchanged */
@@ -260,6 +272,7 @@ static void inner_authentication(Port *port, int status)
 
 static void outer_emit_log(ErrorData *error)
 {
+	shard_errors_emit_log(error); /* names the application's table, instead of a shard */
 	stale_login_emit_log(error);  /* says that a failed login may be due to old catalogs */
 	stale_schema_emit_log(error); /* says that a missing object may be due to an old schema */
 	witness_emit_log(error);	  /* says that a missing object may exist on the data nodes */

@@ -346,7 +346,6 @@ def what_partitions_cannot_keep_is_refused(c):
 
 	refused("0A000", "'no', 'id'", "no_n_key")
 	refused("0A000", "'no', 'n'", "no_pkey")
-	refused("0A000", "'free', 'm'", "differs from node to node")
 	refused("0A000", "'free', 'a'", "differs from node to node")
 	refused("0A000", "'free', 'j'", "has no hash")
 	refused("0A000", "'free', 'g'", "generated")
@@ -354,7 +353,7 @@ def what_partitions_cannot_keep_is_refused(c):
 	refused("42703", "'free', 'ctid'")
 	refused("0A000", "'mother', 'id'")
 	refused("0A000", "'daughter', 'id'")
-	refused("42809", "'ranged', 'id'")
+	refused("42703", "'ranged', 'nothere'")
 	refused("0A000", "'ranged_1', 'id'")
 	refused("42P07", "'taken', 'id', 2", "taken_1")
 	refused("0A000", "'excl', 'id'")

@@ -87,7 +87,6 @@ def a_table_with_rows_becomes_a_reference_table(c):
 def unsuitable_tables_are_refused(c):
     with c.connect(1) as session:
         for create, sqlstate in (
-                ("CREATE TABLE t (id int)", "42809"),
                 ("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY HASH (id)", "42809"),
                 ("CREATE TEMP TABLE t (id int PRIMARY KEY)", "42809"),
                 ("CREATE VIEW t AS SELECT 1", "42809"),

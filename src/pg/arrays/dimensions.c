@@ -12,6 +12,7 @@
  * a tile would fall into one bucket.
  */
 #include "arrays.h"
+#include "enum_key.h"
 
 #include "catalog/pg_am.h"
 #include "catalog/pg_opclass.h"
@@ -123,8 +124,11 @@ bool dimensions_have_tiles(const Dimensions *d)
 
 static Oid default_class(TupleDesc desc, AttrNumber column)
 {
-	Oid opclass = GetDefaultOpClass(TupleDescAttr(desc, column - 1)->atttypid, HASH_AM_OID);
+	Oid type = TupleDescAttr(desc, column - 1)->atttypid;
+	Oid opclass = enum_key_class(type);
 
+	if (!OidIsValid(opclass))
+		opclass = GetDefaultOpClass(type, HASH_AM_OID);
 	if (!OidIsValid(opclass))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the type of column \"%s\" has no hash function",

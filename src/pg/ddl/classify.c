@@ -15,6 +15,8 @@
 #include "privileges.h"
 #include "access_method.h"
 #include "ddl_internal.h"
+#include "placement.h"
+#include "shard_tree.h"
 #include "foreign_data.h"
 #include "index_maintenance.h"
 #include "dependents.h"
@@ -1027,6 +1029,10 @@ classify_label(DdlCommand *c)
 	SecLabelStmt *stmt = castNode(SecLabelStmt, c->stmt);
 
 	c->scope = DDL_NODE;
+	if (stmt->objtype == OBJECT_COLUMN && list_length((List *) stmt->object) > 1 && shard_tree_is_supported() &&
+		(stmt->provider == NULL || strcmp(stmt->provider, PLACEMENT_PROVIDER) == 0) && (stmt->label == NULL || shard_tree_parse_label(stmt->label) != NIL) &&
+		add_range(c, makeRangeVarFromNameList(list_delete_last(list_copy((List *) stmt->object)))))
+		by_found(c);
 	if (ddl_is_placement(stmt) && add_range(c, makeRangeVarFromNameList((List *) stmt->object)))
 		by_found(c);
 }

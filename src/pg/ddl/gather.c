@@ -160,7 +160,7 @@ static Oid find_moved_table(Node *stmt)
 
 	if (IsA(stmt, CallStmt))
 		return ddl_sharded_table((CallStmt *) stmt);
-	if (!IsA(stmt, SecLabelStmt))
+	if (!IsA(stmt, SecLabelStmt) || label->objtype != OBJECT_TABLE)
 		return InvalidOid;
 	relid = RangeVarGetRelid(makeRangeVarFromNameList((List *) label->object), NoLock, true);
 	if (!nodedb_relid_is_distributed(relid) ||

@@ -48,6 +48,7 @@
 #include "index_unshared.h"
 #include "row_access.h"
 #include "session_settings.h"
+#include "shard_errors.h"
 #include "sharded.h"
 #include "table_locks.h"
 
@@ -998,6 +999,8 @@ static bool run_build(Build *b)
 		{
 			StartTransactionCommand(); /* the code that catches the error expects one */
 			MemoryContextSwitchTo(context);
+			if (error->constraint_name != NULL && has_part_named(b, error->constraint_name))
+				shard_errors_rename(error, &error->constraint_name, b->name);
 			ReThrowError(error);
 		}
 	}

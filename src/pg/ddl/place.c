@@ -17,6 +17,7 @@
 #include "locks/tables.h"
 #include "placement.h"
 #include "session/session.h"
+#include "shard_tree.h"
 #include "shmem.h"
 
 #include "access/table.h"
@@ -175,6 +176,9 @@ ddl_placement_of_new(DdlCommand *c)
 static void
 check_label(const ObjectAddress *object, const char *label)
 {
+	if (object->classId == RelationRelationId && object->objectSubId > 0 && get_rel_relkind(object->objectId) == RELKIND_PARTITIONED_TABLE &&
+		shard_tree_parse_label(label) != NIL && shard_tree_is_supported())
+		return;
 	placement_check(object, label);
 	if (label != NULL && strcmp(label, PLACEMENT_LOCAL) != 0 && placement_of_label(label) == 0)
 		ereport(ERROR,
@@ -257,17 +261,6 @@ nodedb_create_reference_table(PG_FUNCTION_ARGS)
 	{
 		cause = "It is not a replicated table.";
 		hint = "See nodedb.shards for the replicated tables.";
-	}
-	else
-	{
-		Relation	rel = table_open(relid, AccessShareLock);
-
-		if (relation_entry_full(rel)->info->identity == NULL)
-		{
-			cause = "The table has no primary key, or a type in that key has no hash function.";
-			hint = "Add a primary key.";
-		}
-		table_close(rel, AccessShareLock);
 	}
 	if (cause != NULL)
 		ereport(ERROR,

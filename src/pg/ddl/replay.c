@@ -235,7 +235,7 @@ run_command(void *arg)
 	if (IsA(pstmt->utilityStmt, ReindexStmt))
 		index_outdated_clear((ReindexStmt *) pstmt->utilityStmt);
 	ddl_trust_finish(&trust);
-	if (IsA(pstmt->utilityStmt, SecLabelStmt) && !keeps_rows)
+	if (IsA(pstmt->utilityStmt, SecLabelStmt) && ((SecLabelStmt *) pstmt->utilityStmt)->objtype == OBJECT_TABLE && !keeps_rows)
 		gather_drop_remote_rows(RangeVarGetRelid(makeRangeVarFromNameList((List *) ((SecLabelStmt *) pstmt->utilityStmt)->object), NoLock, true));
 	if (has_rows)
 		ddl_matview_finish(pstmt->utilityStmt);

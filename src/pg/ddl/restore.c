@@ -71,6 +71,11 @@ static bool is_restoring(void)
 		   (!row_security || (namespace_search_path != NULL && namespace_search_path[0] == '\0'));
 }
 
+bool restore_is_running(void)
+{
+	return is_restoring();
+}
+
 static bool is_default_here(const char *access_method)
 {
 	const char *value = GetConfigOptionResetString("default_table_access_method");

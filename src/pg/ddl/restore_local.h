@@ -24,5 +24,7 @@ extern void restore_local_note_created(Oid classid, Oid objid);
  * superuser.
  */
 extern bool restore_local_recreate(const ObjectAddress *object);
+/* Whether the session has the settings of a dump script (restore.c). */
+extern bool restore_is_running(void);
 
 #endif

@@ -7,6 +7,7 @@
 #include "util/catalog_scan.h"
 
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -28,7 +29,11 @@ List *ddl_sharding_locks(Oid relid)
 	List *tables = list_make1_oid(relid);
 	SysScanDesc scan = catalog_scan_all(ConstraintRelationId);
 	HeapTuple tuple;
+	ListCell *cell;
 
+	/* Writers reach a partition through the tables above it. */
+	foreach (cell, get_rel_relispartition(relid) ? get_partition_ancestors(relid) : NIL)
+		tables = lcons_oid(lfirst_oid(cell), tables);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);

@@ -4,6 +4,7 @@
 #include "sharded.h"
 
 #include "scope.h"
+#include "shard_tree.h"
 #include "util/hash_partitions.h"
 
 #include "access/table.h"
@@ -17,7 +18,9 @@ List *sharded_shards(Oid relid)
 	List *shards;
 	ListCell *cell;
 
-	if (hash_partition_column(relid) < 0 || get_rel_relispartition(relid))
+	if (hash_partition_column(relid) < 0 ||
+		(get_rel_relispartition(relid) &&
+		 !(shard_tree_is_sharded(relid) && shard_tree_is_supported())))
 		return NIL;
 	shards = find_inheritance_children(relid, NoLock);
 	foreach (cell, shards)

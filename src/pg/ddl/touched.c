@@ -220,7 +220,8 @@ check_partition_key(Oid relid)
 	rel = table_open(relid, AccessShareLock);
 	key = RelationGetPartitionKey(rel);
 	for (int i = 0; key->strategy == PARTITION_STRATEGY_HASH && i < key->partnatts; i++)
-		if (value_holds_oids(getBaseType(key->parttypid[i])))
+		if (value_holds_oids(getBaseType(key->parttypid[i])) &&
+			(key->partattrs[i] == 0 || !type_is_enum(key->parttypid[i]) || get_func_namespace(key->partsupfunc[i].fn_oid) != nodedb_schema_oid()))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("a replicated table cannot be partitioned by the hash of a value of type %s", format_type_be(key->parttypid[i])),

@@ -18,6 +18,8 @@
  */
 #include "shards.h"
 
+#include "shard_tree.h"
+
 #include "access/genam.h"
 #include "access/heapam.h"
 #include "access/htup_details.h"
@@ -102,7 +104,8 @@ set_foreign_keys_inherited(Oid relid, bool inherited)
 	{
 		HeapTuple	copy;
 
-		if (((Form_pg_constraint) GETSTRUCT(tuple))->contype != CONSTRAINT_FOREIGN)
+		if (((Form_pg_constraint) GETSTRUCT(tuple))->contype != CONSTRAINT_FOREIGN ||
+			(get_rel_relispartition(relid) && OidIsValid(((Form_pg_constraint) GETSTRUCT(tuple))->conparentid)))
 			continue;
 		copy = heap_copytuple(tuple);
 		((Form_pg_constraint) GETSTRUCT(copy))->connoinherit = !inherited;
@@ -232,6 +235,14 @@ ddl_shards_make_heap(Oid relid, Oid options_of)
 	return heap;
 }
 
+/* A partitioned table remembers which of its partitions have storage. */
+static void
+invalidate_ancestors(Oid relid)
+{
+	for (relid = shard_tree_parent(relid); OidIsValid(relid); relid = shard_tree_parent(relid))
+		CacheInvalidateRelcacheByRelid(relid);
+}
+
 /* `heap` gets the file with the table's rows, and the table none. */
 static void
 hand_rows_over(Oid relid, Oid heap)
@@ -287,6 +298,7 @@ ddl_shards_to_partitioned(Oid relid, const Dimensions *key)
 	foreach(lc, indexes)
 		index_to_partitioned(lfirst_oid(lc));
 	hand_rows_over(relid, heap);
+	invalidate_ancestors(relid);
 	set_foreign_keys_inherited(relid, true);
 	CommandCounterIncrement();
 
@@ -393,6 +405,7 @@ ddl_shards_to_plain(Oid relid, Oid heap)
 	foreach(lc, indexes)
 		index_to_plain(lfirst_oid(lc));
 	take_rows_over(relid, heap);
+	invalidate_ancestors(relid);
 	set_foreign_keys_inherited(relid, false);
 	CommandCounterIncrement();
 

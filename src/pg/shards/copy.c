@@ -711,6 +711,7 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	stmt->idxname = ddl_shards_hidden_name(shard, RelationGetRelid(index));
 	stmt->unique = stmt->primary = stmt->isconstraint = stmt->nulls_not_distinct = stmt->deferrable = stmt->initdeferred = false;
 	stmt->idxcomment = NULL;
+	stmt->excludeOpNames = NIL;
 	index_notes_use_settings(notes, c->owner);
 	before = rights_of_role(c->owner, NULL);	/* the watch folds the expressions */
 	index_notes_watch_anew(index, true);

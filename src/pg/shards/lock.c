@@ -16,6 +16,7 @@
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
 
+#include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
@@ -26,7 +27,7 @@
 
 typedef struct Locks
 {
-	List *own;	  /* the table and its shards */
+	List *own;	  /* the table, its shards and its ancestors */
 	List *tables; /* those, and the tables that foreign keys connect them with */
 	LOCKMODE connected_mode;
 	bool backs_off;
@@ -113,6 +114,8 @@ void ddl_shards_lock(Oid relid)
 				   .tables = ddl_sharding_locks(relid),
 				   .connected_mode = is_sharded ? AccessExclusiveLock : ShareRowExclusiveLock};
 
+	if (get_rel_relispartition(relid))
+		locks.own = list_concat(locks.own, get_partition_ancestors(relid));
 	locks.backs_off = !apply_active && list_length(locks.tables) > 1;
 	locks.tables = list_concat_unique_oid(locks.tables, locks.own);
 	lock_upgrade_run(lock_with_retries, &locks);

@@ -24,12 +24,17 @@
 #include "ddl/index_unshared.h"
 #include "ddl/sharded.h"
 #include "ddl/type_oids.h"
+#include "arrays/enum_key.h"
+#include "as_table.h"
+#include "partitioned.h"
+#include "shard_tree.h"
 #include "shards.h"
 #include "online.h"
 
 #include "state/member/damage.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
+#include "util/hash_partitions.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
 #include "session/session.h"
@@ -88,7 +93,7 @@
 #define SHARDS_DEFAULT_MIN 8
 #define PARTITIONING_LIMITS \
 	"The table is now partitioned, so unique indexes must include %s, which cannot be dropped or given another type. " \
-	"Exclusion constraints, ADD CONSTRAINT USING INDEX and COPY TO without a query are not available. See docs/differences.md, \"Sharded tables\"."
+	"See docs/differences.md, \"Sharded tables\"."
 
 PG_FUNCTION_INFO_V1(nodedb_create_distributed_table);
 PG_FUNCTION_INFO_V1(nodedb_undistribute_table);
@@ -171,9 +176,11 @@ check_relation(const Sharding *p)
 				 errhint("Create a new table with CREATE TABLE ... USING nodedb AS TABLE ...")));
 	if (form.relnamespace == nodedb_schema_oid() || OidIsValid(getExtensionOfObject(RelationRelationId, p->relid)))
 		refuse(p->relid, "The table belongs to an extension.", NULL);
-	if (form.relispartition)
-		refuse(p->relid, "The table is a partition.", "Shard its parent table, or detach the partition.");
-	if (form.relkind == RELKIND_RELATION && (has_superclass(p->relid) || has_subclass(p->relid)))
+	if ((form.relispartition || partitioned_by_application(p->relid)) && !shard_tree_is_supported())
+		refuse(p->relid, "The table is partitioned or a partition.", "Update extension nodedb to version 0.7.");
+	if (shard_tree_is_shard(p->relid))
+		refuse(p->relid, "The table is a shard.", "Call nodedb.change_shard_count() for its parent table.");
+	if (form.relkind == RELKIND_RELATION && !form.relispartition && (has_superclass(p->relid) || has_subclass(p->relid)))
 		refuse(p->relid, "The table has inheritance parents or children.", "Remove the inheritance first, because shards are partitions.");
 }
 
@@ -190,7 +197,7 @@ check_column(const Sharding *p, const Dimension *d)
 		return;
 	if (!OidIsValid(GetDefaultOpClass(att.atttypid, HASH_AM_OID)))
 		refuse(p->relid, psprintf("Type %s of column \"%s\" has no hash function.", format_type_be(att.atttypid), NameStr(att.attname)), NULL);
-	if (value_holds_oids(getBaseType(att.atttypid)))
+	if (value_holds_oids(getBaseType(att.atttypid)) && !OidIsValid(enum_key_class(att.atttypid)))
 		refuse(p->relid, psprintf("The hash of type %s, used by column \"%s\", differs from node to node.", format_type_be(att.atttypid), NameStr(att.attname)),
 			   "Use a column of another type, such as text.");
 	if (OidIsValid(att.attcollation) && !get_collation_isdeterministic(att.attcollation))
@@ -233,8 +240,10 @@ check_indexes(const Sharding *p)
 		Form_pg_index index = (Form_pg_index) GETSTRUCT(tuple);
 		char	   *name = get_rel_name(lfirst_oid(lc));
 
-		if (index->indisexclusion)
-			refuse(p->relid, psprintf("Constraint \"%s\" is an exclusion constraint.", name), NULL);
+		for (int i = 0; index->indisexclusion && i < p->key.n; i++)
+			if (!shard_tree_is_supported() || !shard_constraints_compare_column(lfirst_oid(lc), p->key.at[i].column))
+				refuse(p->relid, psprintf("Exclusion constraint \"%s\" could not be enforced across shards.", name),
+					   shard_tree_is_supported() ? "Add the distribution column WITH = to the constraint." : "Update extension nodedb to version 0.7.");
 		for (int i = 0; index->indisunique && i < p->key.n; i++)
 			if (!index_has_column(index, p->key.at[i].column))
 				refuse(p->relid, psprintf("Unique index \"%s\" does not contain column \"%s\", so it could not enforce uniqueness across shards.", name,
@@ -500,15 +509,12 @@ make_partitions(const Sharding *p, const char *options)
 	for (int i = 0; i < p->n_shards; i++)
 	{
 		char	   *name = shard_name(p->relid, i);
-		ObjectAddress object;
 
 		CHECK_FOR_INTERRUPTS();
 		shards[i] = make_partition(psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb%s",
 											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid), p->n_shards, i, options), form.relowner);
-		ObjectAddressSet(object, RelationRelationId, shards[i]);
 		gather_keep(shards[i]);
-		if (p->groups[i] != PLACEMENT_DEFAULT)
-			SetSecurityLabel(&object, PLACEMENT_PROVIDER, placement_label(p->groups[i]));
+		shard_tree_label(shards[i], p->groups[i]);
 		CacheInvalidateRelcacheByRelid(shards[i]);
 		CommandCounterIncrement();
 		hand_identity_down(p->relid, shards[i]);
@@ -733,19 +739,40 @@ ddl_shards_choose_groups(Sharding *p, int n_shards)
 		p->groups[i] = first + i % groups;
 }
 
+void
+ddl_shards_issue(const Sharding *p)
+{
+	issue(p);
+}
+
+void
+ddl_shards_read_layout(Oid relid, Sharding *layout)
+{
+	Oid		   *shards;
+
+	if (partitioned_read_layout(relid, layout))
+		return;
+	shards = ddl_shards_required(relid, &layout->n_shards, &layout->column);
+	layout->groups = palloc(layout->n_shards * sizeof(NdGroupId));
+	for (int i = 0; i < layout->n_shards; i++)
+		layout->groups[i] = placement_group(shards[i]);
+}
+
 /* As another table has them. */
 static void
 copy_groups(Sharding *p, Oid other, bool given, int n_shards)
 {
-	char	   *key;
-	Oid		   *shards = ddl_shards_required(other, &p->n_shards, &key);
-	AttrNumber	attnum = get_attnum(other, key);
+	char	   *column = p->column;
+	AttrNumber	attnum;
 	AttrNumber	own = get_attnum(p->relid, p->column);
 	Oid			type;
 	int32		typmod;
 	Oid			collation;
 	Oid			own_collation;
 
+	ddl_shards_read_layout(other, p);
+	attnum = get_attnum(other, p->column);
+	p->column = column;
 	if (attnum == InvalidAttrNumber)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
@@ -767,9 +794,6 @@ copy_groups(Sharding *p, Oid other, bool given, int n_shards)
 					 errmsg("table \"%s\" is sharded by a column of type %s and cannot be colocated with a column of type %s", get_rel_name(other),
 							format_type_be(type), format_type_be(own_type))));
 	}
-	p->groups = palloc(p->n_shards * sizeof(NdGroupId));
-	for (int i = 0; i < p->n_shards; i++)
-		p->groups[i] = placement_group(shards[i]);
 }
 
 void
@@ -782,25 +806,53 @@ ddl_shards_check_count(int n_shards)
 }
 
 static void
+check_asked(ShardsAsked *asked)
+{
+	Sharding   *p = &asked->p;
+
+	if (!partitioned_by_application(p->relid))
+	{
+		ddl_shards_check(p);
+		return;
+	}
+	check_relation(p);
+	if (p->column != NULL)
+	{
+		check_key(p);
+		check_indexes(p);
+	}
+	asked->tables = partitioned_find_pending(p);
+}
+
+static void
 ask_create(void *arg)
 {
 	Sharding   *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
 
 	p->relid = PG_GETARG_OID(0);
-	p->column = NameStr(*PG_GETARG_NAME(1));
-	if (get_rel_relkind(p->relid) == RELKIND_PARTITIONED_TABLE)
+	/* Another call shards the partitions that were left out. */
+	if (partitioned_read_layout(p->relid, p) && strcmp(p->column, NameStr(*PG_GETARG_NAME(1))) == 0)
+	{
+		check_asked(arg);
+		if (((ShardsAsked *) arg)->tables != NIL)
+			return;
+	}
+	if (p->column != NULL || hash_partition_column(p->relid) >= 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
 				 errmsg("table \"%s\" is already partitioned", get_rel_name(p->relid)),
 				 errhint("Use nodedb.place_table() to place its partitions in a data group, or nodedb.change_shard_count() to change the number of shards of a sharded table.")));
+	if (get_rel_relispartition(p->relid))
+		refuse(p->relid, "The table is a partition.", "Shard its parent table, or detach the partition.");
+	p->column = NameStr(*PG_GETARG_NAME(1));
 	if (!PG_ARGISNULL(2))
 		ddl_shards_check_count(PG_GETARG_INT32(2));
 	if (PG_ARGISNULL(3))
 		ddl_shards_choose_groups(p, PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
 	else
 		copy_groups(p, PG_GETARG_OID(3), !PG_ARGISNULL(2), PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
-	ddl_shards_check(p);
+	check_asked(arg);
 }
 
 static void
@@ -810,7 +862,9 @@ ask_undistribute(void *arg)
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
 
 	p->relid = PG_GETARG_OID(0);
-	ddl_shards_check(p);
+	check_asked(arg);
+	if (((ShardsAsked *) arg)->tables == NIL)
+		ddl_shards_read_layout(p->relid, &(Sharding) {0});	/* raises an error unless it is sharded */
 }
 
 static void
@@ -818,14 +872,14 @@ ask_change(void *arg)
 {
 	Sharding   *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
-	int			n;
 
 	p->relid = PG_GETARG_OID(0);
-	ddl_shards_check(p);
+	check_relation(p);
+	ddl_shards_read_layout(p->relid, p);
 	ddl_shards_check_count(PG_GETARG_INT32(1));
-	(void) ddl_shards_required(p->relid, &n, &p->column);
 	ddl_shards_choose_groups(p, PG_GETARG_INT32(1));
-	ddl_shards_check(p);
+	check_asked(arg);
+	((ShardsAsked *) arg)->tables = shard_tree_leaves(p->relid);
 }
 
 typedef struct Asking
@@ -851,6 +905,18 @@ ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg))
 
 	session_check_node();
 	(void) subtransaction_keep_if(ask_and_roll_back, &(Asking) {ask, &a});
+	if (partitioned_by_application(a.p.relid))
+	{
+		Sharding	partition = a.p;
+
+		for (int i = 0; i < list_length(a.tables); i++)
+		{
+			partition.relid = list_nth_oid(a.tables, i);
+			issue(&partition);
+		}
+		partitioned_finish(&a.p);
+		return;
+	}
 	ddl_shards_prepare(a.p.relid, a.p.column, a.p.column == NULL ? 1 : a.p.n_shards);
 	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
 	check_relation(&a.p);

@@ -26,6 +26,7 @@ typedef struct ShardsAsked
 {
 	FunctionCallInfo fcinfo;	/* of the function that was called */
 	Sharding	p;
+	List	   *tables;			/* OIDs of the partitions that change instead of p.relid (partitioned.h) */
 } ShardsAsked;
 
 /* ---- shards.c: commands ---- */
@@ -33,6 +34,10 @@ typedef struct ShardsAsked
 extern void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg));
 /* Raises what is wrong with it; fills in what the names mean. */
 extern void ddl_shards_check(Sharding *p);
+/* Run the schema change for one table that has been checked. */
+extern void ddl_shards_issue(const Sharding *p);
+/* Fill in the key's text and the groups of a sharded table. ereports for any other table. */
+extern void ddl_shards_read_layout(Oid relid, Sharding *layout);
 extern void ddl_shards_check_count(int n_shards);
 /* 0: as many as the groups ask for. */
 extern void ddl_shards_choose_groups(Sharding *p, int n_shards);

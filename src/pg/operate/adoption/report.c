@@ -25,6 +25,7 @@
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/partcache.h"
 #include "utils/tuplestore.h"
 
@@ -67,7 +68,8 @@ static bool is_hashed_by_oid(Oid relid)
 	key = RelationGetPartitionKey(rel);
 	rights_back(&before);
 	for (int i = 0; i < key->partnatts; i++)
-		found |= value_holds_oids(key->parttypid[i]);
+		found |= value_holds_oids(key->parttypid[i]) &&
+				 get_func_namespace(key->partsupfunc[i].fn_oid) != nodedb_schema_oid();
 	table_close(rel, AccessShareLock);
 	return found;
 }

@@ -9,6 +9,7 @@
 #include "protocol.h"
 
 #include "placement.h"
+#include "shard_tree.h"
 #include "state/member/cluster_version.h"
 #include "util/hash_partitions.h"
 
@@ -154,7 +155,8 @@ List *sizes_shards(Oid relid)
 	bool is_sharded = false;
 	ListCell *cell;
 
-	if (hash_partition_column(relid) < 0 || get_rel_relispartition(relid))
+	if (hash_partition_column(relid) < 0 ||
+		(get_rel_relispartition(relid) && !shard_tree_is_sharded(relid)))
 		return NIL;
 	shards = find_inheritance_children(relid, NoLock);
 	foreach (cell, shards)

@@ -1,0 +1,41 @@
+/*
+ * shard_tree.h: tells shards from the partitions that an application has created.
+ *
+ * A table is *sharded* if it is partitioned by hash into replicated tables whose names end in their
+ * remainders, and one of them has a placement label. That survives a dump. A sharded table may
+ * itself be a partition, as in a table that is partitioned by time.
+ *
+ * These functions read only replicated catalog rows, so all nodes agree at a given log position.
+ * They take no locks, and accept the OID of a dropped relation.
+ */
+#ifndef NODEDB_SHARD_TREE_H
+#define NODEDB_SHARD_TREE_H
+
+#include "nodedb.h"
+
+#include "nodes/pg_list.h"
+
+/* The label of a partitioned table's distribution column is this prefix and a list of groups. */
+#define SHARD_TREE_LABEL_PREFIX "shards "
+
+extern bool nodedb_show_shards;
+
+/* nodedb.shard_kind(), or InvalidOid until the extension has been updated to 0.7. */
+extern Oid shard_tree_kind_function(void);
+static inline bool shard_tree_is_supported(void)
+{
+	return OidIsValid(shard_tree_kind_function());
+}
+
+/* The table or index of which this one is a partition, or InvalidOid. */
+extern Oid shard_tree_parent(Oid relid);
+extern bool shard_tree_is_sharded(Oid relid);
+extern bool shard_tree_is_shard(Oid relid);
+/* The tables at or below this one that hold rows as the application sees it, sharded or not. */
+extern List *shard_tree_leaves(Oid relid);
+/* Give a new shard its placement label. */
+extern void shard_tree_label(Oid shard, NdGroupId group);
+/* The groups in a column's label, as integers, or NIL if it is no such label. */
+extern List *shard_tree_parse_label(const char *label);
+
+#endif

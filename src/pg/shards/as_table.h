@@ -1,0 +1,39 @@
+/*
+ * as_table.h: makes a sharded table behave like the plain table that the application has created.
+ */
+#ifndef NODEDB_SHARDS_AS_TABLE_H
+#define NODEDB_SHARDS_AS_TABLE_H
+
+#include "hooks.h"
+
+/* ---- listing.c ---- */
+
+/* Hide the shards from a query on pg_class or pg_constraint, if it is a listing. */
+extern void listing_hide_shards(Query *query);
+
+/* ---- statements.c ---- */
+
+extern PlannerHook shard_statements_plan;
+extern ExecutorHook shard_statements_executor_start;
+extern UtilityHook shard_statements_utility;
+
+/* ---- commands.c ---- */
+
+extern UtilityHook shard_commands_utility;
+/* Run a statement, or one subcommand of ALTER TABLE, on this node as a part of the call. */
+extern void shard_commands_run(const UtilityCall *call, Node *stmt);
+extern void shard_commands_alter(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd);
+extern RangeVar *shard_commands_name(Oid relid);
+
+/* ---- constraints.c: the caller has locked the table and its shards ---- */
+
+/* Whether the exclusion constraint of this index compares the column for equality. */
+extern bool shard_constraints_compare_column(Oid index, AttrNumber column);
+extern void shard_constraints_add_exclusion(const UtilityCall *call, Oid relid,
+											const AlterTableCmd *cmd, bool recurses);
+/* ALTER INDEX ATTACH PARTITION. Returns false unless both have the same exclusion constraint. */
+extern bool shard_constraints_attach_exclusion(Oid index, Oid shard_index);
+extern void shard_constraints_add_using_index(const UtilityCall *call, Oid relid,
+											  const AlterTableCmd *cmd);
+
+#endif

@@ -1,0 +1,168 @@
+/*
+ * commands.c: the schema changes that PostgreSQL refuses on a partitioned table, or does not pass on
+ * to its partitions, and that must keep working after a table is sharded.
+ *
+ * Invariants:
+ * 1. The log carries the user's command. Every node and branch derives the same steps from it.
+ * 2. PostgreSQL runs the rest of the command first, which fires the event triggers once.
+ */
+#include "as_table.h"
+
+#include "arrays/enum_key.h"
+#include "shard_tree.h"
+
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_inherits.h"
+#include "commands/tablecmds.h"
+#include "nodes/makefuncs.h"
+#include "utils/acl.h"
+#include "utils/lsyscache.h"
+
+RangeVar *shard_commands_name(Oid relid)
+{
+	return makeRangeVar(get_namespace_name(get_rel_namespace(relid)), get_rel_name(relid), -1);
+}
+
+static void run_instead(const UtilityCall *call, Node *stmt, ProcessUtilityContext context)
+{
+	UtilityCall part = *call;
+	PlannedStmt planned = *call->pstmt;
+
+	planned.utilityStmt = stmt;
+	part.pstmt = &planned;
+	part.read_only_tree = true;
+	part.context = context;
+	utility_next(&part);
+	CommandCounterIncrement();
+}
+
+void shard_commands_run(const UtilityCall *call, Node *stmt)
+{
+	run_instead(call, stmt, PROCESS_UTILITY_SUBCOMMAND);
+}
+
+void shard_commands_alter(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd)
+{
+	AlterTableStmt *stmt = makeNode(AlterTableStmt);
+
+	stmt->relation = shard_commands_name(relid);
+	stmt->objtype = OBJECT_TABLE;
+	stmt->cmds = list_make1(copyObjectImpl(cmd));
+	shard_commands_run(call, (Node *) stmt);
+}
+
+static bool is_sharded(Oid relid)
+{
+	return shard_tree_is_sharded(relid) && shard_tree_is_supported();
+}
+
+/* ---- ALTER TABLE ---- */
+
+static bool is_replaced(const AlterTableCmd *cmd)
+{
+	const Constraint *constraint = (Constraint *) cmd->def;
+
+	if (cmd->subtype == AT_AddConstraint)
+		return constraint->contype == CONSTR_EXCLUSION || constraint->indexname != NULL;
+	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
+}
+
+static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd,
+						 LOCKMODE mode)
+{
+	List *shards = find_inheritance_children(relid, mode);
+	ListCell *cell;
+
+	if (cmd->subtype == AT_ChangeOwner)
+		foreach (cell, shards)
+			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
+	else if (cmd->subtype != AT_AddConstraint)
+		foreach (cell, shards)
+			shard_commands_alter(call, lfirst_oid(cell), cmd);
+	else if (((Constraint *) cmd->def)->indexname != NULL)
+		shard_constraints_add_using_index(call, relid, cmd);
+	else
+		shard_constraints_add_exclusion(
+			call, relid, cmd, ((AlterTableStmt *) call->pstmt->utilityStmt)->relation->inh);
+	CommandCounterIncrement();
+}
+
+static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
+{
+	AlterTableStmt rest = *stmt;
+	List *for_shards = NIL;
+	LOCKMODE mode;
+	Oid relid;
+	ListCell *cell;
+
+	rest.cmds = NIL;
+	foreach (cell, stmt->cmds)
+	{
+		AlterTableCmd *cmd = lfirst(cell);
+
+		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner)
+			for_shards = lappend(for_shards, cmd);
+		if (!is_replaced(cmd))
+			rest.cmds = lappend(rest.cmds, cmd);
+	}
+	if (for_shards == NIL || !is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
+		return false;
+	mode = AlterTableGetLockLevel(stmt->cmds);
+	relid = AlterTableLookupRelation(stmt, mode);
+	run_instead(call, (Node *) &rest, call->context);
+	foreach (cell, for_shards)
+		alter_shards(call, relid, lfirst(cell), mode);
+	return true;
+}
+
+/* A dump attaches the index of each shard to that of the table. */
+static bool attach_index(AlterTableStmt *stmt)
+{
+	const AlterTableCmd *cmd = linitial(stmt->cmds);
+	Oid index;
+
+	if (cmd->subtype != AT_AttachPartition ||
+		!is_sharded(IndexGetRelation(RangeVarGetRelid(stmt->relation, NoLock, true), true)))
+		return false;
+	index = AlterTableLookupRelation(stmt, AlterTableGetLockLevel(stmt->cmds));
+	return shard_constraints_attach_exclusion(
+		index, RangeVarGetRelid(((PartitionCmd *) cmd->def)->name, NoLock, false));
+}
+
+/* Shards that stayed behind would be invisible there, and be dropped with the old schema. */
+static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt *stmt)
+{
+	AlterObjectSchemaStmt part = *stmt;
+	Oid relid = stmt->objectType == OBJECT_TABLE ? RangeVarGetRelid(stmt->relation, NoLock, true)
+												 : InvalidOid;
+	ListCell *cell;
+
+	if (!is_sharded(relid))
+		return false;
+	run_instead(call, (Node *) &part, call->context);
+	foreach (cell, find_inheritance_children(relid, AccessExclusiveLock))
+	{
+		part.relation = shard_commands_name(lfirst_oid(cell));
+		shard_commands_run(call, (Node *) &part);
+	}
+	return true;
+}
+
+void shard_commands_utility(UtilityCall *call)
+{
+	Node *stmt = call->pstmt->utilityStmt;
+	bool is_done = false;
+
+	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
+		is_done = attach_index((AlterTableStmt *) stmt);
+	else if (IsA(stmt, AlterTableStmt))
+		is_done = alter_table(call, (AlterTableStmt *) stmt);
+	else if (IsA(stmt, AlterObjectSchemaStmt))
+		is_done = move_to_schema(call, (AlterObjectSchemaStmt *) stmt);
+	else if (IsA(stmt, AlterEnumStmt))
+		enum_key_check_command((AlterEnumStmt *) stmt);
+	if (!is_done)
+		utility_next(call);
+}

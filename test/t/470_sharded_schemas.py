@@ -1,0 +1,307 @@
+#!/usr/bin/env python3
+"""A sharded table looks and behaves like the table that the application has created.
+
+The sessions run on node 1, which holds half of the shards. A node-local database with the same
+tables, unsharded, gives the right results, errors and catalog listings.
+"""
+import contextlib
+import os
+import subprocess
+
+from harness import Error, equal, fails, fixture, main, setup, test
+from scenario import same_schema
+from cluster import BIN
+import replicas
+import untidy
+
+setup(nodes=2, factor=1, init_options="data_groups => 3", conf=["nodedb.auto_rebalance = off"])
+TENANTS = (1, 3)  # in different groups
+HERE = "current_schema()::regnamespace"
+LISTINGS = (
+    "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()",
+    "SELECT tablename, indexname FROM pg_indexes WHERE schemaname = current_schema()",
+    "SELECT table_name, table_type FROM information_schema.tables"
+    " WHERE table_schema = current_schema()",
+    "SELECT table_name, column_name FROM information_schema.columns"
+    " WHERE table_schema = current_schema()",
+    "SELECT table_name, constraint_name FROM information_schema.table_constraints"
+    " WHERE table_schema = current_schema() AND constraint_type <> 'CHECK'",
+    "SELECT constraint_name, unique_constraint_name FROM information_schema.referential_constraints"
+    " WHERE constraint_schema = current_schema()",
+    f"SELECT relname FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r'::char",
+    "SELECT relname FROM pg_namespace n LEFT JOIN pg_class ON relnamespace = n.oid"
+    " AND relkind IN ('r', 'i') WHERE nspname = current_schema()",
+    "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
+    f" WHERE contype = 'f' AND connamespace = {HERE}")
+
+
+@fixture
+def places(c):
+    replicas.place(c, 2, [1])
+    replicas.place(c, 3, [2])
+    c.execute(1, "CREATE ROLE keeper")
+
+
+def outcome(session, sql):
+    try:
+        return sorted(session.execute(sql) or [], key=str)
+    except Error as error:
+        return (error.sqlstate, str(error).splitlines()[0], error.detail, error.schema, error.table,
+                error.constraint)
+
+
+class Pair:
+    """A session on sharded tables, and one on plain tables."""
+
+    def __init__(self, sharded, plain):
+        self.sharded, self.plain = sharded, plain
+
+    def run(self, *statements):
+        for sql in statements:
+            wanted = sorted(self.plain.execute(sql) or [], key=str)
+            equal(outcome(self.sharded, sql), wanted, sql)
+
+    def fail(self, sqlstate, *statements):
+        for sql in statements:
+            wanted = outcome(self.plain, sql)
+            equal(wanted[:1], (sqlstate,), sql)
+            equal(outcome(self.sharded, sql), wanted, sql)
+
+    def shard(self, *tables):
+        for table in tables:
+            self.sharded.execute("SELECT nodedb.create_distributed_table($1, 't', 2)", table)
+
+    def groups(self, table):
+        """Return the number of groups in which the table has rows."""
+        return int(self.sharded.value(f"SELECT count(DISTINCT nodedb.table_group(oid))"
+                                      f" FROM (SELECT DISTINCT tableoid AS oid FROM {table}) s"))
+
+
+@contextlib.contextmanager
+def schema(c, name, tables):
+    with c.connect(1) as sharded, c.connect(1, database=untidy.DATABASE) as plain:
+        pair = Pair(sharded, plain)
+        pair.run(f"CREATE SCHEMA {name}; SET search_path = {name}; {tables}")
+        yield pair
+
+
+def client(program, *arguments, text=None):
+    return subprocess.run([f"{BIN}/{program}", *arguments], check=True, input=text, text=True,
+                          stdout=subprocess.PIPE, env=dict(os.environ, PGAPPNAME="nightly")).stdout
+
+
+def dump_and_restore(c, name):
+    text = client("pg_dump", "-n", name, c.dsn(2))
+    c.execute(1, f"DROP SCHEMA {name} CASCADE")
+    client("psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", c.dsn(1), text=text)
+
+
+SHOP = """
+    CREATE TABLE firm (t int PRIMARY KEY, name text NOT NULL CHECK (name <> ''),
+        size int GENERATED ALWAYS AS (length(name)) STORED);
+    CREATE TABLE item (t int REFERENCES firm DEFERRABLE, gone int, id int, v int,
+        PRIMARY KEY (t, id), CONSTRAINT late UNIQUE (t, v) INITIALLY DEFERRED);
+    ALTER TABLE item DROP gone;
+    INSERT INTO firm VALUES (1, 'one'), (3, 'three'); INSERT INTO item SELECT t, 1, 1 FROM firm"""
+
+
+@test
+def listings_show_tables_instead_of_shards(c):
+    with schema(c, "listed", SHOP + """; CREATE TABLE own (t int) PARTITION BY HASH (t);
+            CREATE TABLE own_0 PARTITION OF own FOR VALUES WITH (MODULUS 1, REMAINDER 0)""") as p:
+        p.run("PREPARE tables AS " + LISTINGS[0], "EXECUTE tables")
+        p.shard("firm", "item")
+        equal(p.groups("firm"), 2)
+        p.run("EXECUTE tables", *LISTINGS)
+        equal("firm_0" in client("psql", "-Xc", r"\dt listed.*", c.dsn(2)), False)
+        for sql in ("firm_0", "pg_class WHERE oid = 'firm_0'::regclass",
+                    "pg_stat_user_tables WHERE relid = 'firm_0'::regclass",
+                    "nodedb.shards WHERE shard_name = 'firm_0'::regclass"):
+            equal(p.sharded.value("SELECT count(*) FROM " + sql), "1", sql)
+        equal("3\tthree" in client("pg_dump", "-t", "listed.firm*", c.dsn(1)), True)
+        dump_and_restore(c, "listed")
+        p.run("TABLE firm", "TABLE item", "EXECUTE tables", *LISTINGS)
+        p.sharded.execute("SET nodedb.show_shards = on")
+        equal(len(p.sharded.execute("EXECUTE tables")), 8)
+
+
+@test
+def errors_name_the_table_and_its_constraints(c):
+    with schema(c, "failing", SHOP + """;
+            CREATE FUNCTION caught(sql text, OUT c text, OUT t text) LANGUAGE plpgsql AS $$ BEGIN
+                EXECUTE sql;
+            EXCEPTION WHEN OTHERS THEN GET STACKED DIAGNOSTICS c = CONSTRAINT_NAME, t = TABLE_NAME;
+            END $$""") as p:
+        p.shard("firm", "item")
+        for t in TENANTS:
+            p.fail("23505", f"INSERT INTO firm VALUES ({t}, 'x')",
+                   f"INSERT INTO item VALUES ({t}, 2, 1)", f"COPY firm FROM PROGRAM 'echo {t},x' CSV")
+            p.fail("23502", f"UPDATE firm SET name = NULL WHERE t = {t}")
+            p.fail("23514", f"UPDATE firm SET name = '' WHERE t = {t}",
+                   f"ALTER TABLE firm ADD CHECK (t <> {t})")
+            p.fail("23503", f"INSERT INTO item VALUES ({t + 1}, 1)",
+                   f"DELETE FROM firm WHERE t = {t}",
+                   f"SET CONSTRAINTS item_t_fkey DEFERRED; DELETE FROM firm WHERE t = {t}")
+            p.run(f"SELECT caught('INSERT INTO item VALUES ({t}, 1)'),"
+                  f" caught('DELETE FROM firm WHERE t = {t}')", f"INSERT INTO item VALUES ({t}, 2)")
+            p.fail("23505", "CREATE UNIQUE INDEX once ON item (t)",
+                   f"CREATE UNIQUE INDEX CONCURRENTLY once{t} ON item (t)")
+            p.run("DELETE FROM item WHERE id = 2")
+
+
+@test
+def statements_work_as_on_a_plain_table(c):
+    with schema(c, "used", SHOP + "; CREATE TABLE tag (name text UNIQUE);"
+                "ALTER TABLE item DROP CONSTRAINT late, ADD tag text REFERENCES tag (name)") as p:
+        p.shard("firm", "item")
+        p.sharded.execute("SELECT nodedb.create_reference_table('tag')")
+        upsert = ("INSERT INTO firm SELECT generate_series(1, %d), 'x' ON CONFLICT (t)"
+                  " DO UPDATE SET name = firm.name || 'y' RETURNING *, xmax = 0")
+        p.run(upsert % 6, f"WITH u AS ({upsert % 9}) TABLE u",
+              "INSERT INTO firm VALUES (20, 'x') RETURNING age(xmin)")
+        for t in TENANTS * 2:
+            p.run(f"INSERT INTO item VALUES ({t}, 7) ON CONFLICT (t, id) DO UPDATE SET v = 5"
+                  " RETURNING xmax = 0")
+        p.run("INSERT INTO tag VALUES ('a')", "UPDATE ONLY item SET tag = 'a' RETURNING *",
+              "SELECT (SELECT count(*) FROM ONLY firm)", "SELECT * FROM item JOIN tag ON name = tag")
+        p.fail("23503", "DELETE FROM tag", "UPDATE item SET tag = 'b'")
+        for copy in "used.firm TO STDOUT", "used.item (v, t) TO STDOUT CSV HEADER FORCE QUOTE v":
+            equal(*(sorted(client("psql", "-Xc", "COPY " + copy, c.dsn(1) + other).splitlines())
+                    for other in ("", " dbname=" + untidy.DATABASE)))
+
+
+@test
+def migrations_reach_the_shards(c):
+    of_shards = "SELECT DISTINCT %s FROM pg_partition_tree('%s') JOIN pg_class ON oid = relid" \
+                " WHERE isleaf"
+    with schema(c, "migrated", SHOP) as p:
+        p.shard("firm", "item")
+        p.run("ALTER TABLE item SET (fillfactor = 70, autovacuum_enabled = off), ADD note text",
+              "ALTER TABLE item RESET (autovacuum_enabled)",
+              "CREATE UNIQUE INDEX CONCURRENTLY wide ON item (t, id, v)",
+              "ALTER TABLE item DROP CONSTRAINT item_pkey,"
+              " ADD CONSTRAINT item_pkey PRIMARY KEY USING INDEX wide",
+              "CREATE UNIQUE INDEX CONCURRENTLY named ON firm (t, name)",
+              "ALTER TABLE firm ADD UNIQUE USING INDEX named",
+              "INSERT INTO firm VALUES (3, 'three') ON CONFLICT ON CONSTRAINT named DO NOTHING",
+              "CREATE INDEX CONCURRENTLY noted ON item (note)", "REINDEX INDEX CONCURRENTLY noted",
+              *LISTINGS, "DROP INDEX CONCURRENTLY noted", "ALTER TABLE firm DROP CONSTRAINT named")
+        p.fail("22023", "ALTER TABLE item SET (fillfactor = 1)")
+        p.fail("23505", "INSERT INTO item VALUES (3, 1, 1)")
+        p.fail("23502", "INSERT INTO item VALUES (3, 2)")
+        p.run("GRANT ALL ON SCHEMA migrated TO keeper")
+        p.fail("42501", "SET ROLE keeper; ALTER TABLE item SET (fillfactor = 50)")
+        p.run("ALTER TABLE item OWNER TO keeper; UPDATE item SET v = 2;"
+              "SET CONSTRAINTS ALL IMMEDIATE; CREATE SCHEMA moved; ALTER TABLE item SET SCHEMA moved;"
+              "UPDATE moved.item SET v = v + 1", "DROP SCHEMA migrated CASCADE", "TABLE moved.item")
+        equal(c.execute(2, of_shards % ("reloptions, relowner::regrole", "moved.item")),
+              [("{fillfactor=70}", "keeper")])
+    same_schema(c)
+
+
+@test
+def exclusion_constraints_contain_the_distribution_column(c):
+    with schema(c, "booked", """CREATE EXTENSION btree_gist SCHEMA public;
+            CREATE TABLE stay (t int, days int4range, n int,
+                EXCLUDE USING gist (t WITH =, days WITH &&));
+            INSERT INTO stay VALUES (1, '[1,5)', 1), (3, '[1,5)', 1), (3, '[5,6)', 2)""") as p:
+        p.sharded.execute("SET nodedb.shard_online_size = 0")
+        p.shard("stay")
+        fails("0A000", p.sharded.execute, "ALTER TABLE stay ADD EXCLUDE (n WITH =)")
+        p.fail("23P01", "ALTER TABLE stay ADD EXCLUDE (t WITH =)")
+        p.run("ALTER TABLE stay ADD EXCLUDE (t WITH =, abs(n) WITH =) WHERE (n <> 0) DEFERRABLE")
+        for step in (lambda: dump_and_restore(c, "booked"),
+                     lambda: p.sharded.execute("SELECT nodedb.change_shard_count('stay', 3)"),
+                     lambda: p.sharded.execute("SELECT nodedb.undistribute_table('stay')")):
+            step()
+            for t in TENANTS:
+                p.fail("23P01", f"INSERT INTO stay VALUES ({t}, '[2,3)')",
+                       f"INSERT INTO stay VALUES ({t}, '[8,9)', -1)")
+            p.run("INSERT INTO stay TABLE stay ON CONFLICT ON CONSTRAINT stay_t_days_excl"
+                  " DO NOTHING", "TABLE stay", LISTINGS[1])
+
+
+@test
+def an_enum_can_be_the_distribution_column(c):
+    with schema(c, "labeled", """CREATE TYPE region AS ENUM ('a', 'b', 'c', 'd', 'e', 'f');
+            CREATE TABLE site (t region PRIMARY KEY, n int);
+            INSERT INTO site SELECT unnest(enum_range(NULL::region)), 0""") as p:
+        p.shard("site")
+        equal(p.groups("site"), 2)
+        p.run("ALTER TYPE region ADD VALUE 'g' BEFORE 'a'", "INSERT INTO site VALUES ('g', 0)")
+        fails("0A000", p.sharded.execute, "ALTER TYPE region RENAME VALUE 'a' TO 'z'")
+        dump_and_restore(c, "labeled")
+        for label in "abcdefg":
+            p.run(f"UPDATE site SET n = n + 1 WHERE t = '{label}' RETURNING *")
+            p.fail("23505", f"INSERT INTO site VALUES ('{label}')")
+            equal(c.value(2, "SELECT n FROM labeled.site WHERE t = $1", label), "1")
+        p.run("SELECT t, count(*) FROM site a JOIN site b USING (t) GROUP BY 1")
+
+
+def month(number):
+    return f"FOR VALUES FROM ('2026-{number}-01') TO ('2026-{number + 1}-01')"
+
+
+def fill(table, number):
+    return (f"INSERT INTO {table} (t, id, day)"
+            f" SELECT t, t, '2026-{number}-02' FROM unnest(ARRAY{list(TENANTS)}) t")
+
+
+@test
+def time_partitions_are_sharded_now_and_later(c):
+    with schema(c, "timed", f"""
+            CREATE TABLE firm (t int PRIMARY KEY); INSERT INTO firm VALUES (1), (3);
+            CREATE TABLE log (t int REFERENCES firm, id int, day date, n int,
+                PRIMARY KEY (t, id, day)) PARTITION BY RANGE (day);
+            CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN NEW.n := coalesce(NEW.n, 0) + 1; RETURN NEW; END';
+            CREATE TRIGGER stamp BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION stamp();
+            CREATE TABLE jan PARTITION OF log {month(1)}; CREATE TABLE rest PARTITION OF log DEFAULT;
+            CREATE TABLE note (t int, id int, day date, FOREIGN KEY (t, id, day) REFERENCES log);
+            {fill('log', 1)}; {fill('log', 9)}; {fill('note', 1)}""") as p:
+        p.sharded.execute("SET nodedb.shard_online_size = 0")
+        p.shard("log")
+        p.sharded.execute("RESET nodedb.shard_online_size")
+        p.sharded.execute("SELECT nodedb.create_distributed_table('firm', 't', NULL, 'log')")
+        p.run(f"{fill('log', 8)}; CREATE TABLE feb PARTITION OF log {month(2)}; {fill('log', 2)}",
+              "CREATE TABLE mar (n int, day date NOT NULL, id int NOT NULL, t int NOT NULL)",
+              fill("mar", 3), f"ALTER TABLE log ATTACH PARTITION mar {month(3)}",
+              "CREATE INDEX counted ON ONLY log (n)", "CREATE INDEX CONCURRENTLY part ON jan (n)",
+              "ALTER INDEX counted ATTACH PARTITION part", "DROP INDEX counted",
+              "DELETE FROM ONLY rest WHERE t = 1 RETURNING *", *LISTINGS[:2])
+        p.fail("23514", f"CREATE TABLE sep PARTITION OF log {month(9)}")
+        dump_and_restore(c, "timed")
+        p.run(f"CREATE TABLE apr PARTITION OF log {month(4)}",
+              "UPDATE log SET day = '2026-04-02' WHERE day = '2026-02-02'", fill("log", 2))
+        equal([p.groups(table) for table in ("jan", "feb", "mar", "apr")], [2] * 4)
+        p.run("ALTER TABLE log DETACH PARTITION feb", "TABLE feb", "DROP TABLE feb")
+        for call in "change_shard_count('log', 3)", "undistribute_table('log')":
+            p.sharded.execute("SELECT nodedb." + call)
+            p.run("TABLE log", "SELECT * FROM log JOIN firm USING (t) WHERE t = 3")
+            p.fail("23505", "INSERT INTO log VALUES (3, 3, '2026-03-02')")
+            p.fail("23503", "INSERT INTO log VALUES (2, 2, '2026-01-02')", fill("note", 5),
+                   "DELETE FROM firm WHERE t = 3")
+            fails("23503", p.sharded.execute, "DELETE FROM jan")
+        p.run(f"CREATE TABLE may PARTITION OF log {month(5)}",
+              "SELECT * FROM pg_partition_tree('log')")
+    same_schema(c)
+
+
+@test
+def a_table_without_partitions_remembers_its_layout(c):
+    with schema(c, "early", "GRANT ALL ON SCHEMA early TO keeper; SET ROLE keeper;"
+                "CREATE TABLE log (t int, id int, day date) PARTITION BY RANGE (day)") as p:
+        p.shard("log")
+        fails("42809", p.shard, "log")
+        p.run("CREATE TABLE jan_1 ()", f"CREATE TABLE jan PARTITION OF log {month(1)}",
+              fill("log", 1), "DROP TABLE jan_1")
+        equal((p.groups("jan"), "is not sharded" in p.sharded.notices[-1]), (1, True))
+        p.shard("log")
+        equal(p.groups("jan"), 2)
+        p.run("DROP TABLE jan", "ALTER TABLE log RENAME t TO tenant",
+              f"DO $$BEGIN CREATE TABLE feb PARTITION OF log {month(2)}; END$$",
+              "ALTER TABLE log RENAME tenant TO t", fill("log", 2))
+        equal(p.groups("feb"), 2)
+
+
+main()
