@@ -4,7 +4,7 @@
 # bugs), build/exp (a small Raft core for test/explore), build/fuzz (clang) and build/cov (coverage).
 
 TEST_GOALS := check test test-wide test-release test-pg test-clients test-apps test-packages test-containers test-assert test-long \
-	test-majors test-build workload history sim sim-scale mutants explore explore-mutants spin fuzz fuzz-merge coverage \
+	test-majors test-build workload history sim sim-scale sim-capacity mutants explore explore-mutants spin fuzz fuzz-merge coverage \
 	bench bench-all bench-galera bench-report bench-account bench-arrays bench-copies bench-locks \
 	bench-contention bench-adoption bench-hot bench-large bench-migrations bench-rebalance bench-remote bench-scale bench-several bench-sick bench-core format lint
 .PHONY: help-tests $(TEST_GOALS)
@@ -31,6 +31,7 @@ help-tests: help-build
 	@echo "make history           check histories over eight data groups with faults; SECONDS (60), SEED"
 	@echo "make sim               simulate clusters for SIM_SECONDS (60); SEEDS=a..b, or SEED=n with a trace"
 	@echo "make sim-scale         simulate 50 nodes and 256 groups, and count their messages"
+	@echo "make sim-capacity      messages per transaction and node for 3 to 50 nodes, as JSON; SIM_NODES"
 	@echo "make mutants           check that every planted bug is caught"
 	@echo "make explore           all interleavings of a small Raft group; EXPLORE_SECONDS (120), BOUND"
 	@echo "make explore-mutants   check which planted Raft bugs the explorer finds"
@@ -254,6 +255,10 @@ sim: $(SIM_BIN)
 
 sim-scale: $(SIM_BIN)
 	$(SIM_BIN) --seed 3000000
+
+SIM_NODES ?= 3 6 9 12 18 24 36 50
+sim-capacity: $(SIM_BIN)
+	@for nodes in $(SIM_NODES); do $(SIM_BIN) --seed $$((3000100 + nodes)) || exit; done
 
 mutants:
 	@test/deps

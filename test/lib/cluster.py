@@ -624,7 +624,7 @@ class Cluster:
 		"""Let this node lead the group, as its first running node sees it."""
 		def done():
 			leader = self.leader(group)
-			if leader != node:
+			if leader != node or group > 1:  # the call also keeps balancing from moving the group
 				self.execute(leader, "SELECT nodedb.transfer_leadership($1, (SELECT node_id FROM nodedb.nodes WHERE name = $2))", group, "node%d" % node)
 			return self.leader(group) == node
 		poll("node %d leads group %d" % (node, group), done, READY_SECONDS)

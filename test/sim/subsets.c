@@ -83,7 +83,7 @@ void server_propose(Server *s, NdGroupId first, NdGroupId second)
 	NdBuf request;
 	NdBlob *blob;
 
-	if (w->txn_count == SUBSETS_TXNS_MAX)
+	if (w->txn_count == (w->large ? SUBSETS_TXNS_MAX : SUBSETS_SMALL_TXNS_MAX))
 		return;
 	w->txns[++w->txn_count] = (WorldTxn){.groups = {first, second}};
 	encode_part(w, txn, first, &parts[0]);
@@ -488,6 +488,8 @@ static void create_world(World *w)
 		w->groups = SUBSETS_SMALL_GROUPS_MAX;
 		w->zones = world_chance(w, 600) ? 3 : 0;
 	}
+	if (w->seed >= SUBSETS_CAPACITY_SEED + 3)
+		founders = w->measured_nodes = (uint32_t) (w->seed - SUBSETS_CAPACITY_SEED);
 	w->hub = loopback_hub_create();
 	w->config = (NodeConfig){.tick_ms = 10,
 							 .election_ticks = SUBSETS_ELECTION,
@@ -502,6 +504,7 @@ static void create_world(World *w)
 							 .hold_ticks = 5 * SUBSETS_ELECTION,
 							 .seed = w->seed};
 	w->config.formats.newest[WIRE_FORMAT_COPY] = NODE_COPY_CHECKPOINT_FORMAT;
+	w->config.formats.newest[WIRE_FORMAT_ROWS] = WIRE_ROWS_FORMAT;
 	w->last_id = founders;
 	for (NdNodeId id = 1; id <= founders; id++)
 		server_create(w, id, founders);
@@ -527,6 +530,7 @@ bool subsets_run(uint64_t seed, bool print, uint64_t *hash, char *checker, size_
 		run_small(w);
 	if (!w->failed)
 		world_settle(w);
+	world_check_leaders(w);
 	if (!w->failed)
 		oracle_check_history(w);
 	passed = !w->failed;

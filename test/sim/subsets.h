@@ -12,6 +12,8 @@
  *   subsets_healing.c     the runs in which the cluster moves replicas by itself
  *   subsets_links.c       detours, and links that stay broken
  *   subsets_large.c       the run with 50 nodes and 256 groups
+ *   subsets_leaders.c     the check that the leaders spread out
+ *   subsets_capacity.c    the frames of each node under load, by the number of nodes
  */
 #ifndef ND_SIM_SUBSETS_H
 #define ND_SIM_SUBSETS_H
@@ -27,11 +29,13 @@
 #define SUBSETS_HEALING_SEED_FIRST UINT64_C(2900000)
 #define SUBSETS_LARGE_SEED_FIRST UINT64_C(3000000) /* 50 nodes and 256 groups, without faults */
 #define SUBSETS_DETOUR_BLOCK 50000 /* every second block of so many seeds has detours */
-#define SUBSETS_SEED_LAST UINT64_C(3000099)
+#define SUBSETS_CAPACITY_SEED UINT64_C(3000100) /* plus the number of nodes, from 3 */
+#define SUBSETS_SEED_LAST (SUBSETS_CAPACITY_SEED + SUBSETS_NODES_MAX)
 
 #define SUBSETS_NODES_MAX 50
 #define SUBSETS_GROUPS_MAX 256
-#define SUBSETS_TXNS_MAX 4096
+#define SUBSETS_TXNS_MAX 32768
+#define SUBSETS_SMALL_TXNS_MAX 4096 /* in the runs with faults */
 #define SUBSETS_READS_MAX 2048
 #define SUBSETS_TICKETS_MAX 64
 #define SUBSETS_SMALL_GROUPS_MAX 8 /* in all runs but the large one */
@@ -149,6 +153,7 @@ struct World
 	uint64_t seed;
 	bool print;
 	bool large;
+	uint32_t measured_nodes; /* in a run of subsets_capacity.c; otherwise 0 */
 	NdRandom random;
 	uint64_t tick;
 	uint64_t clock; /* orders the events that clients can observe */
@@ -219,6 +224,16 @@ void world_run_link_episodes(World *w);
 /* ---- subsets_large.c ---- */
 
 void world_run_large(World *w);
+
+/* ---- subsets_leaders.c ---- */
+
+/* Run a settled cluster until its leaders are even and at rest. */
+void world_check_leaders(World *w);
+
+/* ---- subsets_capacity.c ---- */
+
+/* Print one line of JSON for each load and number of clients. */
+void world_measure_capacity(World *w);
 
 /* ---- subsets_snapshots.c ---- */
 

@@ -152,9 +152,9 @@ static void request_change(World *w, NodeChange c)
 }
 
 /* The cluster starts small, as a real one does, and gets its groups after it has a factor. */
-static void create_groups(World *w)
+static void create_groups(World *w, uint32_t count)
 {
-	NodeGrowth growth = {.n_data_groups = SUBSETS_GROUPS_MAX};
+	NodeGrowth growth = {.n_data_groups = count};
 
 	world_settle(w);
 	request_change(w, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 3});
@@ -191,7 +191,13 @@ static void add_replicas_under_load(World *w)
 void world_run_large(World *w)
 {
 	w->calm = true;
-	create_groups(w);
+	create_groups(w, w->measured_nodes > 0 ? 1 + 2 * w->measured_nodes : SUBSETS_GROUPS_MAX);
+	world_check_leaders(w);
+	if (w->measured_nodes > 0)
+	{
+		world_measure_capacity(w);
+		return;
+	}
 	print_phase(w, "the groups are ready");
 	measure_idle(w);
 	measure_request(w, "a transaction in one group", commit_in_one_group);

@@ -48,8 +48,6 @@ def prepare(c):
             c.lead(group, leader)
         return first_choice(c) == [1]
 
-    for group in 2, 3:
-        c.lead(group, 2)  # only a leader that was chosen by hand stays
     poll("node 1 to be the first choice", prefers_node_1)
 
 

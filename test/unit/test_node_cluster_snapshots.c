@@ -221,6 +221,7 @@ static void begin_world(uint64_t seed)
 	world.kit = kit_sequencer_cluster(NODES, GROUPS, NULL);
 	kit_settle(world.kit);
 	kit_with_copies(world.kit);
+	world.kit->config.fixed_leaders = true;
 	for (NdNodeId id = 1; id <= NODES; id++)
 	{
 		kit_stop(world.kit, id, false);

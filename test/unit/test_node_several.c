@@ -557,11 +557,13 @@ static void the_log_keeps_markers(void **state)
 {
 	Kit		   *k = ready();
 	KitNode    *n;
-	NdNodeId	leader = kit_leader(k, 2);
+	NdNodeId	leader;
 	uint64_t	marker = 0;
 	uint64_t	outcome = 0;
 
 	(void) state;
+	kit_tick(k, 10 * KIT_ELECTION);	/* until the leaders have spread out */
+	leader = kit_leader(k, 2);
 	assert_int_equal(node_transfer(k->nodes[kit_leader(k, ND_GROUP_SEQUENCER)].node, ND_GROUP_SEQUENCER, 1 + leader % 3), ND_OK);
 	kit_tick(k, 3);
 	assert_int_equal(kit_leader(k, ND_GROUP_SEQUENCER), 1 + leader % 3);

@@ -10,7 +10,7 @@
 
 #include <cmocka.h>
 
-#include "../../src/core/placement/placement.h"
+#include "../../src/core/placement/leaders.h"
 
 static Placement plan;
 static Placement before;
@@ -391,6 +391,55 @@ static void manual_moves_cause_no_automatic_ones(void **state)
 	assert_even();
 }
 
+static void check_even_leaders(uint32_t busy_node)
+{
+	LeaderPlan leaders = {.last_group = cluster.last_group};
+	uint32_t counts[RAFT_MEMBERS_MAX + 1] = {0};
+	uint32_t share = (cluster.last_group - 1) / cluster.count;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+		for (uint32_t i = 0; i < plan.groups[id].count; i++)
+			leaders.candidates[id] |= leaders_bit(plan.groups[id].replicas[i].node - 1);
+	leaders_choose_by_id(&leaders);
+	(void) leaders_even_out(&leaders, busy_node);
+	assert_false(leaders_even_out(&leaders, busy_node));
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+	{
+		assert_true(leaders.candidates[id] & leaders_bit(leaders.leaders[id]));
+		counts[leaders.leaders[id]]++;
+	}
+	for (uint32_t node = 0; node < cluster.count; node++)
+		assert_in_range(counts[node], share, share + 1);
+}
+
+static void the_leaders_are_even_for_every_shape(void **state)
+{
+	(void) state;
+	for (uint32_t nodes = 1; nodes <= 50; nodes += nodes < 14 ? 1 : 12)
+		for (uint32_t zones = 0; zones <= 4; zones++)
+			for (uint32_t factor = 1; factor <= 5; factor++)
+				for (uint32_t groups = 2; groups <= PLACEMENT_LAST_GROUP; groups += 1 + groups / 2)
+				{
+					start_cluster(nodes, zones, groups, factor);
+					check_even_leaders(groups % nodes);
+				}
+}
+
+static void the_groups_of_a_failed_leader_have_different_successors(void **state)
+{
+	LeaderPlan leaders = {.last_group = 4, .candidates = {0, 0, 7, 7, 0}};
+
+	(void) state;
+	leaders_choose_by_id(&leaders);
+	leaders.leaders[2] = leaders.leaders[3] = 0;
+	assert_int_equal(leaders_first_available(&leaders, 3, 7), 0);
+	assert_int_equal(leaders_first_available(&leaders, 2, 6), 1);
+	assert_int_equal(leaders_first_available(&leaders, 3, 6), 2);
+	assert_int_equal(leaders_first_available(&leaders, 3, 2), 1);
+	assert_int_equal(leaders_first_available(&leaders, 3, 8), LEADER_NONE);
+	assert_int_equal(leaders_first_available(&leaders, 4, 7), LEADER_NONE);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -398,6 +447,8 @@ int main(void)
 		cmocka_unit_test(a_rebalance_moves_replicas_only_to_the_new_nodes),
 		cmocka_unit_test(a_lower_factor_loads_nothing),
 		cmocka_unit_test(only_the_replicas_of_a_leaving_node_move),
+		cmocka_unit_test(the_leaders_are_even_for_every_shape),
+		cmocka_unit_test(the_groups_of_a_failed_leader_have_different_successors),
 		cmocka_unit_test(a_rebalance_follows_changed_zones),
 		cmocka_unit_test(a_node_that_keeps_all_data_votes_only_where_nodes_are_lacking),
 		cmocka_unit_test(released_and_disconnected_nodes_get_no_replica),

@@ -90,15 +90,25 @@ static bool answers_better(const RaftPeer *p, const RaftPeer *than)
 /* Just a quorum: those who answered last. If one of them is silent now, the next tick asks all. */
 static void choose_peers(Raft *r)
 {
+	uint32_t	first = 0;
+
+	/* Among equals, start after this node. Otherwise all leaders would ask the lowest node ID. */
 	for (uint32_t i = 0; i < r->n_peers; i++)
+	{
 		r->peers[i].in_round = false;
+		first += r->peers[i].node < r->cfg.self;
+	}
 	for (uint32_t n = 0; n < r->n_peers && raft__quorum_value(r, 1, get_in_round) == 0; n++)
 	{
 		RaftPeer   *best = NULL;
 
 		for (uint32_t i = 0; i < r->n_peers; i++)
-			if (r->peers[i].voter && !r->peers[i].in_round && (best == NULL || answers_better(&r->peers[i], best)))
-				best = &r->peers[i];
+		{
+			RaftPeer   *p = &r->peers[(first + i) % r->n_peers];
+
+			if (p->voter && !p->in_round && (best == NULL || answers_better(p, best)))
+				best = p;
+		}
 		if (best != NULL)
 			best->in_round = true;
 	}
