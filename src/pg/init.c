@@ -59,6 +59,7 @@
 #include "state/commit/transaction_limits.h"
 #include "scale/pushdown/pushdown.h"
 #include "scale/remote/link_port.h"
+#include "scale/remote/read_spread.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "state/replica/replicas.h"
@@ -94,6 +95,7 @@ static const ShmemModule modules[] = {
 	{order_gaps_shmem_size, order_gaps_shmem_init},
 	{snapshot_history_shmem_size, snapshot_history_shmem_init},
 	{local_writers_shmem_size, local_writers_shmem_init},
+	{read_spread_shmem_size, read_spread_shmem_init},
 	{routes_shmem_size, routes_shmem_init},
 	{size_notes_shmem_size, size_notes_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},

@@ -30,6 +30,7 @@
 #include "capture/parts.h"
 #include "capture/writeset.h"
 #include "placement.h"
+#include "scale/remote/read_spread.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/view.h"
 #include "state/replica/replicas.h"
@@ -333,6 +334,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	NdNodeId node = 0;
 
 	must_read |= is_of_function;
+	read_spread_before_query(query, !must_read && !bms_is_empty(groups));
 	if (names_system_column(query->plannedstmt))
 		remote_show_tids();
 	if (is_of_foreign_key(query) && replicas_are_partial() &&

@@ -18,6 +18,7 @@
 #include "link.h"
 #include "places.h"
 #include "protocol.h"
+#include "read_spread.h"
 #include "redo.h"
 #include "row_cache.h"
 #include "statistics.h"
@@ -162,6 +163,7 @@ static Branch *open_branch(NdNodeId node, int wait_ms, bool is_urgent)
 	current.branches = lappend(current.branches, branch);
 	branch->node = node;
 	branch->level = 1;
+	read_spread_count_branch(node);
 	branch->link = link_open(node, wait_ms, is_urgent);
 	MemoryContextSwitchTo(caller);
 	return branch;
@@ -417,6 +419,7 @@ typedef struct Drawbacks
 	ReplicaRank rank;
 	bool has_other_tids; /* than those that the session knows */
 	int load;
+	uint32 recent_use; /* by all sessions of this node */
 } Drawbacks;
 
 static Drawbacks weigh_replica(NdGroupId group, NdNodeId node, const PlaceSearch *search)
@@ -448,7 +451,9 @@ static bool is_better(const Drawbacks *a, const Drawbacks *b)
 		return a->rank < b->rank;
 	if (a->has_other_tids != b->has_other_tids)
 		return b->has_other_tids;
-	return a->load < b->load;
+	if (a->load != b->load)
+		return a->load < b->load;
+	return a->recent_use < b->recent_use;
 }
 
 static long search_duration_ms(const PlaceSearch *search)
@@ -478,6 +483,8 @@ static Branch *choose_branch(NdGroupId group, const PlaceSearch *search)
 	{
 		Drawbacks drawbacks = weigh_replica(group, nodes[i], search);
 
+		if (!current.shows_tids)
+			drawbacks.recent_use = read_spread_weigh(nodes[i], i == 0);
 		if (list_member_int(search->refused, (int) nodes[i]) ||
 			(best != 0 && !is_better(&drawbacks, &least)))
 			continue;
