@@ -83,7 +83,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	restore_utility,			/* adapts or refuses the command before it is recorded */
 	subscription_utility,		/* replicates the result of a command on a subscription */
 	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
-	shard_statements_utility,	/* turns COPY TO of a sharded table into a query */
+	shard_statements_utility,	/* adapts COPY TO and ONLY to sharded tables */
 	partitioned_utility,		/* shards a new partition with a second command */
 	ddl_utility,				/* reserves and records it, so the rest runs in log order */
 	shard_commands_utility,		/* passes a command on to the shards */

@@ -7,6 +7,7 @@
 #include "util/catalog_scan.h"
 #include "util/hash_partitions.h"
 
+#include "catalog/index.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_proc.h"
@@ -19,9 +20,9 @@
 
 bool nodedb_show_shards;
 
-Oid shard_tree_kind_function(void)
+Oid shard_tree_function(const char *name)
 {
-	return GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum("shard_kind"),
+	return GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum(name),
 						   PointerGetDatum(buildoidvector((Oid[]){OIDOID}, 1)),
 						   ObjectIdGetDatum(nodedb_schema_oid()));
 }
@@ -42,31 +43,34 @@ Oid shard_tree_parent(Oid relid)
 	return parent;
 }
 
-static bool is_named_by_remainder(Oid partition)
+/* Returns 0 unless the name of the partition ends in its remainder. */
+static int modulus_of_shard(Oid partition)
 {
 	HeapTuple row = SearchSysCache1(RELOID, ObjectIdGetDatum(partition));
 	const char *suffix;
 	Datum stored;
 	bool is_null;
-	bool is_named = false;
+	int modulus = 0;
 
 	if (row == NULL)
-		return false;
+		return 0;
 	suffix = strrchr(NameStr(((Form_pg_class) GETSTRUCT(row))->relname), '_');
 	stored = SysCacheGetAttr(RELOID, row, Anum_pg_class_relpartbound, &is_null);
 	if (suffix != NULL && !is_null)
 	{
 		const PartitionBoundSpec *bound = stringToNode(TextDatumGetCString(stored));
 
-		is_named = strcmp(suffix, psprintf("_%d", bound->remainder)) == 0;
+		if (strcmp(suffix, psprintf("_%d", bound->remainder)) == 0)
+			modulus = bound->modulus;
 	}
 	ReleaseSysCache(row);
-	return is_named;
+	return modulus;
 }
 
 bool shard_tree_is_sharded(Oid relid)
 {
 	bool is_placed = false;
+	double uncovered = 1; /* the share of hash values that have no partition */
 	ListCell *cell;
 
 	if (hash_partition_column(relid) < 0)
@@ -74,17 +78,27 @@ bool shard_tree_is_sharded(Oid relid)
 	foreach (cell, find_inheritance_children(relid, NoLock))
 	{
 		ObjectAddress shard = {RelationRelationId, lfirst_oid(cell), 0};
+		int modulus = modulus_of_shard(shard.objectId);
 
-		if (!nodedb_relid_is_distributed(shard.objectId) || !is_named_by_remainder(shard.objectId))
+		if (!nodedb_relid_is_distributed(shard.objectId) || modulus == 0)
 			return false;
+		uncovered -= 1.0 / modulus;
 		is_placed = is_placed || GetSecurityLabel(&shard, PLACEMENT_PROVIDER) != NULL;
 	}
-	return is_placed;
+	return is_placed && uncovered < 0.5 / PG_INT32_MAX;
 }
 
 bool shard_tree_is_shard(Oid relid)
 {
 	return shard_tree_is_sharded(shard_tree_parent(relid));
+}
+
+char *shard_tree_application_name(Oid relid)
+{
+	Oid table = get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true) : relid;
+	Oid parent = shard_tree_parent(relid);
+
+	return get_rel_name(OidIsValid(parent) && shard_tree_is_shard(table) ? parent : relid);
 }
 
 List *shard_tree_leaves(Oid relid)

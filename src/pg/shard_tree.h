@@ -2,8 +2,8 @@
  * shard_tree.h: tells shards from the partitions that an application has created.
  *
  * A table is *sharded* if it is partitioned by hash into replicated tables whose names end in their
- * remainders, and one of them has a placement label. That survives a dump. A sharded table may
- * itself be a partition, as in a table that is partitioned by time.
+ * remainders, no remainder is missing, and one partition has a placement label. That survives a
+ * dump. A sharded table may itself be a partition, for example by time.
  *
  * These functions read only replicated catalog rows, so all nodes agree at a given log position.
  * They take no locks, and accept the OID of a dropped relation.
@@ -20,17 +20,19 @@
 
 extern bool nodedb_show_shards;
 
-/* nodedb.shard_kind(), or InvalidOid until the extension has been updated to 0.7. */
-extern Oid shard_tree_kind_function(void);
+/* A function of the extension that takes one OID, or InvalidOid if its version is too old. */
+extern Oid shard_tree_function(const char *name);
 static inline bool shard_tree_is_supported(void)
 {
-	return OidIsValid(shard_tree_kind_function());
+	return OidIsValid(shard_tree_function("shard_kind"));
 }
 
 /* The table or index of which this one is a partition, or InvalidOid. */
 extern Oid shard_tree_parent(Oid relid);
 extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
+/* The name of a table or index as the application knows it: for a shard's, that of its parent. */
+extern char *shard_tree_application_name(Oid relid);
 /* The tables at or below this one that hold rows as the application sees it, sharded or not. */
 extern List *shard_tree_leaves(Oid relid);
 /* Give a new shard its placement label. */

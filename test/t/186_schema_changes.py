@@ -476,11 +476,7 @@ def the_documented_limits_of_sharded_tables_are_errors(c):
     for sqlstate, sql in (("42P16", "ALTER TABLE z ALTER k TYPE bigint"),
                           ("42P16", "ALTER TABLE z DROP k"),
                           ("0A000", "INSERT INTO z VALUES (1) ON CONFLICT (k) DO UPDATE SET k = 3"),
-                          ("0A000", "ALTER TABLE z ADD UNIQUE USING INDEX z_u"),
-                          ("42809", "COPY z TO STDOUT"),
-                          ("0A000", "INSERT INTO z VALUES (2) RETURNING xmax"),
-                          ("0A000", "ALTER TABLE z CLUSTER ON z_u"),
-                          (("22023", "42809"), "ALTER TABLE z SET (fillfactor = 50)")):
+                          ("0A000", "ALTER TABLE z CLUSTER ON z_u")):
         fails(sqlstate, c.execute, 1, sql)
 
 

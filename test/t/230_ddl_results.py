@@ -387,7 +387,7 @@ def builders_ignore_a_read_only_default(c):
             session.execute("SELECT nodedb.create_distributed_table('frozen', 'id', 2)")
         finally:
             session.execute(alter + "RESET default_transaction_read_only")
-    everywhere(c, "SELECT count(*) FROM pg_indexes WHERE tablename ~ '^frozen'", "6")
+    everywhere(c, "SELECT count(*) FROM pg_index WHERE indrelid::regclass::text ~ '^frozen'", "6")
 
 
 @test

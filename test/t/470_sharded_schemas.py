@@ -118,7 +118,8 @@ def listings_show_tables_instead_of_shards(c):
                     "pg_stat_user_tables WHERE relid = 'firm_0'::regclass",
                     "nodedb.shards WHERE shard_name = 'firm_0'::regclass"):
             equal(p.sharded.value("SELECT count(*) FROM " + sql), "1", sql)
-        equal("3\tthree" in client("pg_dump", "-t", "listed.firm*", c.dsn(1)), True)
+        for option, has_rows in ("-t", True), ("--exclude-table-data", False):
+            equal("3\tthree" in client("pg_dump", option, "listed.firm", c.dsn(1)), has_rows)
         dump_and_restore(c, "listed")
         p.run("TABLE firm", "TABLE item", "EXECUTE tables", *LISTINGS)
         p.sharded.execute("SET nodedb.show_shards = on")
@@ -135,7 +136,8 @@ def errors_name_the_table_and_its_constraints(c):
         p.shard("firm", "item")
         for t in TENANTS:
             p.fail("23505", f"INSERT INTO firm VALUES ({t}, 'x')",
-                   f"INSERT INTO item VALUES ({t}, 2, 1)", f"COPY firm FROM PROGRAM 'echo {t},x' CSV")
+                   f"INSERT INTO item VALUES ({t}, 2, 1)",
+                   f"COPY firm FROM PROGRAM 'echo {t},x' CSV")
             p.fail("23502", f"UPDATE firm SET name = NULL WHERE t = {t}")
             p.fail("23514", f"UPDATE firm SET name = '' WHERE t = {t}",
                    f"ALTER TABLE firm ADD CHECK (t <> {t})")
@@ -163,7 +165,8 @@ def statements_work_as_on_a_plain_table(c):
             p.run(f"INSERT INTO item VALUES ({t}, 7) ON CONFLICT (t, id) DO UPDATE SET v = 5"
                   " RETURNING xmax = 0")
         p.run("INSERT INTO tag VALUES ('a')", "UPDATE ONLY item SET tag = 'a' RETURNING *",
-              "SELECT (SELECT count(*) FROM ONLY firm)", "SELECT * FROM item JOIN tag ON name = tag")
+              "SELECT (SELECT count(*) FROM ONLY firm)",
+              "SELECT * FROM item JOIN tag ON name = tag")
         p.fail("23503", "DELETE FROM tag", "UPDATE item SET tag = 'b'")
         for copy in "used.firm TO STDOUT", "used.item (v, t) TO STDOUT CSV HEADER FORCE QUOTE v":
             equal(*(sorted(client("psql", "-Xc", "COPY " + copy, c.dsn(1) + other).splitlines())
@@ -174,8 +177,15 @@ def statements_work_as_on_a_plain_table(c):
 def migrations_reach_the_shards(c):
     of_shards = "SELECT DISTINCT %s FROM pg_partition_tree('%s') JOIN pg_class ON oid = relid" \
                 " WHERE isleaf"
-    with schema(c, "migrated", SHOP) as p:
+    with schema(c, "migrated", SHOP + "; ALTER TABLE item REPLICA IDENTITY FULL") as p:
         p.shard("firm", "item")
+        p.run("ALTER TABLE ONLY firm ADD CONSTRAINT sized UNIQUE (t, size)",
+              "ALTER TABLE firm REPLICA IDENTITY USING INDEX firm_pkey",
+              "INSERT INTO firm VALUES (3, 'seven') ON CONFLICT (t, size) DO NOTHING",
+              "TRUNCATE ONLY item; INSERT INTO item SELECT t, 1, 1 FROM firm")
+        fails("0A000", p.sharded.execute, "TRUNCATE ONLY -- only\n item")
+        equal([c.execute(2, of_shards % ("relreplident", "migrated." + table))
+               for table in ("firm", "item")], [[("i",)], [("f",)]])
         p.run("ALTER TABLE item SET (fillfactor = 70, autovacuum_enabled = off), ADD note text",
               "ALTER TABLE item RESET (autovacuum_enabled)",
               "CREATE UNIQUE INDEX CONCURRENTLY wide ON item (t, id, v)",
@@ -192,7 +202,8 @@ def migrations_reach_the_shards(c):
         p.run("GRANT ALL ON SCHEMA migrated TO keeper")
         p.fail("42501", "SET ROLE keeper; ALTER TABLE item SET (fillfactor = 50)")
         p.run("ALTER TABLE item OWNER TO keeper; UPDATE item SET v = 2;"
-              "SET CONSTRAINTS ALL IMMEDIATE; CREATE SCHEMA moved; ALTER TABLE item SET SCHEMA moved;"
+              "SET CONSTRAINTS ALL IMMEDIATE; CREATE SCHEMA moved;"
+              "ALTER TABLE item SET SCHEMA moved;"
               "UPDATE moved.item SET v = v + 1", "DROP SCHEMA migrated CASCADE", "TABLE moved.item")
         equal(c.execute(2, of_shards % ("reloptions, relowner::regrole", "moved.item")),
               [("{fillfactor=70}", "keeper")])
@@ -256,7 +267,8 @@ def time_partitions_are_sharded_now_and_later(c):
             CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
                 AS 'BEGIN NEW.n := coalesce(NEW.n, 0) + 1; RETURN NEW; END';
             CREATE TRIGGER stamp BEFORE INSERT ON log FOR EACH ROW EXECUTE FUNCTION stamp();
-            CREATE TABLE jan PARTITION OF log {month(1)}; CREATE TABLE rest PARTITION OF log DEFAULT;
+            CREATE TABLE jan PARTITION OF log {month(1)};
+            CREATE TABLE rest PARTITION OF log DEFAULT;
             CREATE TABLE note (t int, id int, day date, FOREIGN KEY (t, id, day) REFERENCES log);
             {fill('log', 1)}; {fill('log', 9)}; {fill('note', 1)}""") as p:
         p.sharded.execute("SET nodedb.shard_online_size = 0")

@@ -11,6 +11,7 @@
  * 3. Nothing here waits for a lock.
  */
 #include "conflict.h"
+#include "shard_tree.h"
 
 
 #include "capture/readset.h"
@@ -119,6 +120,12 @@ may_name(Oid relid)
 		pg_attribute_aclcheck_all(relid, GetUserId(), ACL_SELECT, ACLMASK_ANY) == ACLCHECK_OK;
 }
 
+static const char *
+shown_name(Relation rel)
+{
+	return nodedb_show_shards ? RelationGetRelationName(rel) : shard_tree_application_name(RelationGetRelid(rel));
+}
+
 static void
 describe_row(Relation rel, const KeySource *source, uint64 hash, Subject *subject)
 {
@@ -130,15 +137,15 @@ describe_row(Relation rel, const KeySource *source, uint64 hash, Subject *subjec
 	char	   *key = index != NULL && !OidIsValid(source->index) ? BuildIndexValueDescription(index, values, nulls) : NULL;
 
 	if (is_row || index == NULL)
-		subject->text = key != NULL ? psprintf("row %s of table \"%s\"", key, RelationGetRelationName(rel)) :
-			psprintf("a row of table \"%s\"", RelationGetRelationName(rel));
+		subject->text = key != NULL ? psprintf("row %s of table \"%s\"", key, shown_name(rel)) :
+			psprintf("a row of table \"%s\"", shown_name(rel));
 	else if (!index->rd_index->indisunique)
-		subject->text = psprintf("a value of index \"%s\" of table \"%s\"", RelationGetRelationName(index), RelationGetRelationName(rel));
+		subject->text = psprintf("a value of index \"%s\" of table \"%s\"", shown_name(index), shown_name(rel));
 	else
 	{
-		subject->constraint = pstrdup(RelationGetRelationName(index));
-		subject->text = key != NULL ? psprintf("value %s of unique index \"%s\" of table \"%s\"", key, subject->constraint, RelationGetRelationName(rel)) :
-			psprintf("a value of unique index \"%s\" of table \"%s\"", subject->constraint, RelationGetRelationName(rel));
+		subject->constraint = pstrdup(shown_name(index));
+		subject->text = key != NULL ? psprintf("value %s of unique index \"%s\" of table \"%s\"", key, subject->constraint, shown_name(rel)) :
+			psprintf("a value of unique index \"%s\" of table \"%s\"", subject->constraint, shown_name(rel));
 	}
 	if (index != NULL)
 		index_close(index, NoLock);
@@ -165,9 +172,9 @@ describe(uint64 hash, Subject *subject)
 	if (source.row)
 		describe_row(rel, &source, hash, subject);
 	else
-		subject->text = psprintf("table \"%s\"", RelationGetRelationName(rel));
+		subject->text = psprintf("table \"%s\"", shown_name(rel));
 	subject->schema = get_namespace_name(RelationGetNamespace(rel));
-	subject->table = pstrdup(RelationGetRelationName(rel));
+	subject->table = pstrdup(shown_name(rel));
 	relation_close(rel, NoLock);
 }
 

@@ -11,9 +11,11 @@
 #include "arrays/enum_key.h"
 #include "shard_tree.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "commands/tablecmds.h"
 #include "nodes/makefuncs.h"
@@ -69,6 +71,25 @@ static bool is_replaced(const AlterTableCmd *cmd)
 	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
 }
 
+static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, Oid shard)
+{
+	AlterTableCmd *part = copyObjectImpl(cmd);
+	ReplicaIdentityStmt *identity = (ReplicaIdentityStmt *) part->def;
+
+	if (cmd->subtype == AT_ReplicaIdentity && identity->name != NULL)
+	{
+		Relation rel = table_open(shard, NoLock);
+
+		identity->name = get_rel_name(
+			index_get_partition(rel, get_relname_relid(identity->name, get_rel_namespace(relid))));
+		table_close(rel, NoLock);
+		if (identity->name == NULL)
+			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+							errmsg("cannot use an invalid index as replica identity")));
+	}
+	return part;
+}
+
 static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd,
 						 LOCKMODE mode)
 {
@@ -80,7 +101,8 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
 	else if (cmd->subtype != AT_AddConstraint)
 		foreach (cell, shards)
-			shard_commands_alter(call, lfirst_oid(cell), cmd);
+			shard_commands_alter(call, lfirst_oid(cell),
+								 with_index_of_shard(cmd, relid, lfirst_oid(cell)));
 	else if (((Constraint *) cmd->def)->indexname != NULL)
 		shard_constraints_add_using_index(call, relid, cmd);
 	else
@@ -102,7 +124,8 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
-		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner)
+		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner ||
+			(cmd->subtype == AT_ReplicaIdentity && stmt->relation->inh))
 			for_shards = lappend(for_shards, cmd);
 		if (!is_replaced(cmd))
 			rest.cmds = lappend(rest.cmds, cmd);

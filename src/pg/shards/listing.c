@@ -9,6 +9,7 @@
  * 1. A listing that would have found the shards finds their table instead, even if it asks only for
  *    relkind 'r'. So a tool that copies each listed table misses no rows.
  * 2. pg_dump, nodedb itself, and queries about storage or partitions see the real catalogs.
+ * 3. A pattern of pg_dump that selects or excludes a table does the same to its shards.
  */
 #include "as_table.h"
 
@@ -25,6 +26,7 @@
 #include "catalog/pg_am.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
@@ -32,6 +34,7 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 
@@ -39,9 +42,10 @@
 #define KIND_SHARD 's'
 #define KIND_OTHER '-'
 
-/* ---- nodedb.shard_kind() ---- */
+/* ---- the functions that changed queries call ---- */
 
 PG_FUNCTION_INFO_V1(nodedb_shard_kind);
+PG_FUNCTION_INFO_V1(nodedb_shard_parent_name);
 
 typedef struct KnownTable
 {
@@ -77,6 +81,16 @@ Datum nodedb_shard_kind(PG_FUNCTION_ARGS)
 	if (!is_sharded(fcinfo->flinfo, table))
 		PG_RETURN_CHAR(KIND_OTHER);
 	PG_RETURN_CHAR(is_index ? RELKIND_INDEX : RELKIND_RELATION);
+}
+
+Datum nodedb_shard_parent_name(PG_FUNCTION_ARGS)
+{
+	Oid parent = shard_tree_parent(PG_GETARG_OID(0));
+	const char *name = is_sharded(fcinfo->flinfo, parent) ? get_rel_name(parent) : NULL;
+
+	if (name == NULL)
+		PG_RETURN_NULL();
+	return DirectFunctionCall1(namein, CStringGetDatum(name));
 }
 
 /* ---- recognizing a listing ---- */
@@ -145,14 +159,18 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
  * pg_dump's main queries read tableoid, but the one that expands --table does not, and it runs with
  * the default search_path. The user may have chosen another application_name.
  */
+static bool session_is_pg_dump(void)
+{
+	return has_prefix(application_name, "pg_dump") ||
+		   (!synchronize_seqscans &&
+			strcmp(GetConfigOption("extra_float_digits", false, false), "3") == 0);
+}
+
 static bool session_sees_shards(void)
 {
 	return nodedb_show_shards || MyBackendType != B_BACKEND || apply_active ||
 		   strcmp(namespace_search_path, RIGHTS_OWN_PATH) == 0 ||
-		   strspn(namespace_search_path, "\"") == strlen(namespace_search_path) ||
-		   has_prefix(application_name, "pg_dump") ||
-		   (!synchronize_seqscans &&
-			strcmp(GetConfigOption("extra_float_digits", false, false), "3") == 0);
+		   strspn(namespace_search_path, "\"") == strlen(namespace_search_path);
 }
 
 static bool database_has_shards(void)
@@ -171,8 +189,8 @@ static bool database_has_shards(void)
 
 static Expr *call_shard_kind(Var *relid)
 {
-	return (Expr *) makeFuncExpr(shard_tree_kind_function(), CHAROID, list_make1(relid), InvalidOid,
-								 InvalidOid, COERCE_EXPLICIT_CALL);
+	return (Expr *) makeFuncExpr(shard_tree_function("shard_kind"), CHAROID, list_make1(relid),
+								 InvalidOid, InvalidOid, COERCE_EXPLICIT_CALL);
 }
 
 static Expr *differs_from(Expr *kind, char value)
@@ -186,6 +204,18 @@ static Expr *differs_from(Expr *kind, char value)
 static Var *make_column(int table, AttrNumber column, Oid type)
 {
 	return makeVar(table, column, type, -1, InvalidOid, 0);
+}
+
+/* A copy keeps what the column's node says about outer joins. */
+static Var *oid_column_beside(const Var *column)
+{
+	Var *relid = copyObjectImpl(column);
+
+	relid->varattno = relid->varattnosyn = Anum_pg_class_oid;
+	relid->varnosyn = relid->varno;
+	relid->vartype = OIDOID;
+	relid->varcollid = InvalidOid;
+	return relid;
 }
 
 static Expr *is_no_shard(int table, AttrNumber column)
@@ -244,17 +274,13 @@ static Node *match_sharded_tables(Node *comparison)
 {
 	Node *copy = copyObject(comparison);
 	Node **operand = find_compared_operand(copy);
-	Var *relid = (Var *) *operand;
-	Expr *kind = (Expr *) copyObject(relid);
+	Expr *kind = (Expr *) *operand;
 	Expr *has_partitions = make_notclause(
 		make_andclause(list_make2(differs_from(kind, RELKIND_PARTITIONED_TABLE),
 								  differs_from(copyObject(kind), RELKIND_PARTITIONED_INDEX))));
 	Expr *is_of_shards;
 
-	relid->varattno = relid->varattnosyn = Anum_pg_class_oid;
-	relid->varnosyn = relid->varno;
-	relid->vartype = OIDOID;
-	*operand = (Node *) call_shard_kind(relid);
+	*operand = (Node *) call_shard_kind(oid_column_beside((Var *) kind));
 	is_of_shards = differs_from((Expr *) copyObject(*operand), KIND_OTHER);
 	return (Node *) make_orclause(
 		list_make2(comparison, make_andclause(list_make3(has_partitions, is_of_shards, copy))));
@@ -300,9 +326,44 @@ static bool change_conditions(Node *node, Query *query)
 	return false;
 }
 
+/* ---- the patterns of pg_dump ---- */
+
+/* Makes "relname ~ pattern" also match the shards of a matching table. */
+static bool widen_patterns(Node *node, Query *query)
+{
+	ListCell *cell;
+
+	if (node != NULL && IsA(node, Query))
+		return query_tree_walker((Query *) node, widen_patterns, node, 0);
+	if (!is_andclause(node))
+		return expression_tree_walker(node, widen_patterns, query);
+	foreach (cell, ((BoolExpr *) node)->args)
+	{
+		OpExpr *match = copyObjectImpl(lfirst(cell));
+		const Var *name;
+
+		if (!IsA(match, OpExpr) || match->opno != OID_NAME_REGEXEQ_OP)
+			continue;
+		name = linitial(match->args);
+		if (!IsA(name, Var) || name->varlevelsup != 0 || name->varattno != Anum_pg_class_relname ||
+			rt_fetch(name->varno, query->rtable)->relid != RelationRelationId)
+			continue;
+		linitial(match->args) = makeFuncExpr(shard_tree_function("shard_parent_name"), NAMEOID,
+											 list_make1(oid_column_beside(name)), name->varcollid,
+											 InvalidOid, COERCE_EXPLICIT_CALL);
+		lfirst(cell) = make_orclause(list_make2(lfirst(cell), match));
+	}
+	return false;
+}
+
 void listing_hide_shards(Query *query)
 {
-	if (!session_sees_shards() && shard_tree_is_supported() && database_has_shards() &&
-		!needs_real_catalogs((Node *) query, &(Survey){0}))
+	bool is_dump = session_is_pg_dump();
+
+	if ((!is_dump && session_sees_shards()) || !shard_tree_is_supported() || !database_has_shards())
+		return;
+	if (is_dump)
+		(void) widen_patterns((Node *) query, NULL);
+	else if (!needs_real_catalogs((Node *) query, &(Survey){0}))
 		(void) change_conditions((Node *) query, NULL);
 }

@@ -456,8 +456,11 @@ hand_identity_down(Oid relid, Oid shard)
 	Relation	rel = table_open(relid, NoLock);
 	Relation	part;
 	Oid			index = rel->rd_rel->relreplident == REPLICA_IDENTITY_INDEX ? RelationGetReplicaIndex(rel) : InvalidOid;
+	bool		is_full = rel->rd_rel->relreplident == REPLICA_IDENTITY_FULL;
 
 	table_close(rel, NoLock);
+	if (is_full && shard_tree_is_supported())
+		run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY FULL", qualified(shard)));
 	if (!OidIsValid(index))
 		return;
 	part = table_open(shard, NoLock);

@@ -1,18 +1,22 @@
 /*
- * statements.c: the forms of queries that PostgreSQL treats differently on a partitioned table, and
+ * statements.c: the forms of SQL that PostgreSQL treats differently on a partitioned table, and
  * that must keep working after a table is sharded: ONLY, COPY TO, and system columns in RETURNING.
  */
 #include "as_table.h"
 
+#include "ddl/restore_local.h"
 #include "shard_tree.h"
+#include "util/process_mode.h"
 
 #include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
 #include "commands/copy.h"
+#include "commands/extension.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "parser/scansup.h"
 #include "utils/rel.h"
 
 /* ---- ONLY, and catalog queries ---- */
@@ -134,6 +138,53 @@ static Node *select_copied_columns(const CopyStmt *copy)
 	return (Node *) select;
 }
 
+/* ---- ONLY in commands ---- */
+
+static List *altered_tables(const UtilityCall *call)
+{
+	Node *stmt = call->pstmt->utilityStmt;
+
+	if (IsA(stmt, AlterTableStmt))
+		return list_make1(((AlterTableStmt *) stmt)->relation);
+	return IsA(stmt, TruncateStmt) ? ((TruncateStmt *) stmt)->relations : NIL;
+}
+
+/* Whether a word that ends here, and only white space separates from the name, follows "--". */
+static bool may_be_in_comment(const char *source, int end, int name)
+{
+	if (end + (int) strcspn(source + end, "\r\n") > name)
+		return false;
+	for (int i = end - 1; i > 0 && source[i] != '\n'; i--)
+		if (source[i] == '-' && source[i - 1] == '-')
+			return true;
+	return false;
+}
+
+/* With ONLY, no shard would enforce a new constraint. The text changes too, for the other nodes. */
+static void remove_only(UtilityCall *call, int position)
+{
+	const RangeVar *name = list_nth(altered_tables(call), position);
+	int length = strlen("ONLY");
+	int end = name->location;
+	char *source;
+
+	if (name->inh || !shard_tree_is_sharded(RangeVarGetRelid(name, NoLock, true)))
+		return;
+	while (end > 0 && scanner_isspace(call->source[end - 1]))
+		end--;
+	if (end < length || pg_strncasecmp(call->source + end - length, "ONLY", length) != 0 ||
+		may_be_in_comment(call->source, end, name->location))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot use this form of ONLY with sharded table \"%s\"", name->relname),
+				 errhint("Leave out ONLY.")));
+	source = pstrdup(call->source);
+	memset(source + end - length, ' ', length);
+	call->source = source;
+	call->pstmt = copyObject(call->pstmt);
+	((RangeVar *) list_nth(altered_tables(call), position))->inh = true;
+}
+
 void shard_statements_utility(UtilityCall *call)
 {
 	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
@@ -147,5 +198,10 @@ void shard_statements_utility(UtilityCall *call)
 		copy->relation = NULL;
 		copy->attlist = NIL;
 	}
+	/* A dump adds each shard's constraints itself. */
+	if (call->context != PROCESS_UTILITY_SUBCOMMAND && !apply_active && !creating_extension &&
+		!restore_is_running())
+		for (int i = 0; i < list_length(altered_tables(call)); i++)
+			remove_only(call, i);
 	utility_next(call);
 }

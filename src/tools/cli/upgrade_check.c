@@ -62,7 +62,7 @@ static const Obstacle of_server[] = {
 static const Obstacle of_database[] = {
 	{"unfinished index builds",
 	 "SELECT indexrelid::regclass FROM pg_index JOIN pg_class c ON c.oid = indexrelid"
-	 " WHERE relkind = 'i' AND NOT (indisvalid AND indisready)",
+	 " WHERE relfilenode <> 0 AND NOT (indisvalid AND indisready)",
 	 "Wait for them, or drop the invalid indexes."},
 	{0}};
 
