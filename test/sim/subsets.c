@@ -490,6 +490,9 @@ static void create_world(World *w)
 	}
 	if (w->seed >= SUBSETS_CAPACITY_SEED + 3)
 		founders = w->measured_nodes = (uint32_t) (w->seed - SUBSETS_CAPACITY_SEED);
+	/* The nodes of a smaller zone would hold more replicas than the others. */
+	if (w->measured_nodes % 3 != 0)
+		w->zones = 0;
 	w->hub = loopback_hub_create();
 	w->config = (NodeConfig){.tick_ms = 10,
 							 .election_ticks = SUBSETS_ELECTION,

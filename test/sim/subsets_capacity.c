@@ -155,10 +155,7 @@ static void report_load(World *w, const Load *load, uint32_t clients)
 	printf("{\"nodes\": %u, \"load\": \"%s\", \"clients_per_node\": %u, \"busiest\": %.4f, "
 		   "\"average\": %.4f}\n",
 		   w->last_id, load->name, clients, busiest / transactions, average / transactions);
-	/* Single reads are less even, because a leader keeps asking the same follower for its rounds. */
-	if (load->after_read == STAGE_NEXTVAL || (load->after_read == STAGE_IDLE && clients == 1))
-		return;
-	if (100 * busiest > BUSIEST_PERCENT * average)
+	if (load->after_read != STAGE_NEXTVAL && 100 * busiest > BUSIEST_PERCENT * average)
 		world_fail(w, "spread", "one node handles %.2f times the average", busiest / average);
 }
 
