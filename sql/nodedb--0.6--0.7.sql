@@ -47,12 +47,26 @@ COMMENT ON FUNCTION discard_transaction IS
 REVOKE ALL ON FUNCTION discard_transaction FROM PUBLIC;
 
 COMMENT ON TABLE shard_builds IS
-	'The progress of each node in sharding a table or merging its shards, plus an internal row '
-	'with node_id 0. You see only the tables that you have privileges on, unless you are a member '
-	'of pg_monitor.';
+	'The progress of each node in sharding a table or merging its shards. Rows with a node_id '
+	'below 1 are queued tables or internal. You see only the tables that you have privileges on, '
+	'unless you are a member of pg_monitor.';
 COMMENT ON TABLE index_builds IS
 	'The progress of CREATE INDEX CONCURRENTLY on each node, plus an internal row with node_id 0. '
 	'You see only the tables that you have privileges on, unless you are a member of pg_monitor.';
+
+-- ---- resharding (src/pg/shards) ----
+
+CREATE FUNCTION change_shard_count(relation regclass, shards int, colocated boolean) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_change_shard_count' LANGUAGE C STRICT VOLATILE PARALLEL UNSAFE;
+COMMENT ON FUNCTION change_shard_count(regclass, int) IS
+	'Changes the number of shards of a table that you own and, unless colocated is false, of '
+	'your colocated tables.';
+COMMENT ON FUNCTION change_shard_count(regclass, int, boolean) IS
+	'Changes the number of shards of a table that you own and, unless colocated is false, of '
+	'your colocated tables.';
+CREATE PROCEDURE shard_table(name text, key text, groups int[], modulus int)
+	AS 'MODULE_PATHNAME', 'nodedb_shard_array' LANGUAGE C;
+COMMENT ON PROCEDURE shard_table(text, text, int[], int) IS 'see change_shard_count (internal)';
 
 -- ---- work that runs on one node at a time (src/pg/state/member/runner.h) ----
 

@@ -19,6 +19,7 @@
 #include "shards/as_table.h"
 #include "shards/partitioned.h"
 #include "state/member/conversion.h"
+#include "state/replica/resharded.h"
 #include "shmem.h"
 
 /* Kerberos' headers are not needed, and Port has the same layout without them. */
@@ -138,6 +139,8 @@ static ExecutorRow inner_executor_rows[] = {
 	{foreign_key_query_executor_start},
 	/* Takes locks and waits before the statement, and releases unused row locks after it. */
 	{session_executor_start, session_executor_run},
+	/* Refuses a snapshot that is older than the shards of a table. */
+	{resharded_executor_start},
 	/* Confirms the transaction's reads before an error leaves. */
 	{NULL, read_deferred_executor_run, read_deferred_executor_finish},
 	/* Waits again if the started plan calls functions that read, and may run the rest twice. */

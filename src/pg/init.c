@@ -54,6 +54,7 @@
 #include "sequence/sequence.h"
 #include "session/session.h"
 #include "shards/online.h"
+#include "state/replica/resharded.h"
 #include "shmem.h"
 #include "stop_event.h"
 #include "state/commit/transaction_limits.h"
@@ -107,6 +108,7 @@ static const ShmemModule modules[] = {
 	{parallel_shmem_size, parallel_shmem_init},
 	{voided_shmem_size, voided_shmem_init},
 	{ddl_shards_shmem_size, ddl_shards_shmem_init},
+	{resharded_shmem_size, resharded_shmem_init},
 	{schema_version_shmem_size, schema_version_shmem_init},
 	{maintenance_shmem_size, maintenance_shmem_init},
 	{give_way_shmem_size, give_way_shmem_init},

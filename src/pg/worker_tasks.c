@@ -22,6 +22,7 @@
 #include "operate/repair/repair.h"
 #include "session/page_marks.h"
 #include "shards/online.h"
+#include "shards/queue.h"
 #include "state/worker/background.h"
 
 #include "executor/spi.h"
@@ -146,6 +147,7 @@ bool worker_tasks_run(MemoryContext context)
 	static WorkerTask tasks[] = {page_marks_write,
 								 ddl_start_builder,
 								 ddl_start_shard_builder,
+								 shard_queue_supervise,
 								 compare_start_if_needed,
 								 repair_start_if_needed,
 								 slot_sync_start_if_needed,

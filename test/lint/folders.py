@@ -57,7 +57,7 @@ MAY_USE = {
     "raft_worker": {"apply", "call", COPY, "locks", REMOTE, "sequence"},
     ADOPTION: {"jobs", "ddl", "sequence", "capture", SETTINGS},
     "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,
-              "apply", SETTINGS, "operate/backup"},
+              "apply", SETTINGS, "operate/backup", "shards"},
     "operate/http": {"admin"},
     "operate/check": set(),
 }

@@ -17,6 +17,7 @@
 #include "operate/compare/compare.h"
 #include "operate/settings/settings.h"
 #include "state/member/damage.h"
+#include "state/replica/resharded.h"
 #include "state/member/databases.h"
 #include "state/member/disk_space.h"
 #include "ddl/catalog_guard.h"
@@ -110,6 +111,10 @@ void damage_refuse_if_listed(Relation rel)
 }
 
 void damage_add(Oid relid, const char *name, const char *reason)
+{
+}
+
+void resharded_check(Oid relid, Snapshot snapshot)
 {
 }
 

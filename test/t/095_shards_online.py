@@ -16,7 +16,7 @@ setup(nodes=3, conf=["nodedb.shard_online_size = 0", "nodedb.commit_timeout = 20
 
 def builds(c, i=1):
 	with c.connect(i, consistency="local") as connection:
-		return connection.execute("SELECT node_id, state, rows_copied, passes FROM nodedb.shard_builds WHERE node_id <> 0 ORDER BY node_id")
+		return connection.execute("SELECT node_id, state, rows_copied, passes FROM nodedb.shard_builds WHERE node_id > 0 ORDER BY node_id")
 
 
 def nothing_is_left(c):
@@ -87,7 +87,7 @@ def the_last_pass_on_another_node_delays_no_other_table(c):
 # ---- transactions that strengthen their locks ----
 
 def sharding_commands(table):
-	return ["SELECT nodedb." + command % table for command in ("create_distributed_table('%s', 'id', 2)", "change_shard_count('%s', 3)", "undistribute_table('%s')")]
+	return ["SELECT nodedb." + command % table for command in ("create_distributed_table('%s', 'id', 2)", "change_shard_count('%s', 3, false)", "undistribute_table('%s')")]
 
 
 def make_related(c, table):
@@ -156,7 +156,7 @@ def deadlock_on_other_tables_keeps_its_sqlstate(c):
 	"""The command waits for a reader meanwhile, but it is not in the cycle."""
 	make(c, "CREATE TABLE awaited (id int PRIMARY KEY); CREATE TABLE apart (id int PRIMARY KEY); INSERT INTO apart VALUES (1), (2)")
 	lock = "SELECT FROM apart WHERE id = %d FOR UPDATE"
-	with c.connect(1) as reader, Session(c, 1) as session, Session(c, 1, PATIENT) as winner, Session(c, 1, "SET deadlock_timeout = 50") as victim:
+	with c.connect(1) as reader, Session(c, 1, PATIENT) as session, Session(c, 1, PATIENT) as winner, Session(c, 1, "SET deadlock_timeout = 50") as victim:
 		reader.execute("BEGIN; SELECT FROM awaited")
 		session.start(sharding_commands("awaited")[0])
 		await_lock(c, 1, "NOT granted AND (mode = 'AccessExclusiveLock' OR locktype = 'virtualxid')")
@@ -398,8 +398,8 @@ def what_is_open_during_the_copy(c):
 	"""Transactions that have changed pages before the copy begins, and end behind it, without touching the pages again: committed, rolled back, in part."""
 	start_with(c)
 	make(c, "CREATE TABLE slow (id int PRIMARY KEY, v text)", "INSERT INTO slow SELECT g, 'v' FROM generate_series(1, 30000) g")
-	for n, command in enumerate(("create_distributed_table('slow', 'id', 4)", "change_shard_count('slow', 2)", "undistribute_table('slow')"), 1):
-		with c.connect(1) as one, c.connect(1) as undone, c.connect(3) as three, Session(c, 2, "SET nodedb.stop_at = 'shards-ready'") as session:
+	for n, command in enumerate(("create_distributed_table('slow', 'id', 4)", "change_shard_count('slow', 2, false)", "undistribute_table('slow')"), 1):
+		with c.connect(1) as one, c.connect(1) as undone, c.connect(3) as three, Session(c, 2, PATIENT, "SET nodedb.stop_at = 'shards-ready'") as session:
 			one.execute("BEGIN; UPDATE slow SET v = 'one' WHERE id % 1000 = {0}; DELETE FROM slow WHERE id % 1000 = {0} + 10; SAVEPOINT a; DELETE FROM slow WHERE id % 1000 = {0} + 20;"
 						" ROLLBACK TO a; SAVEPOINT b; INSERT INTO slow SELECT g * 10 + {0}, 'new' FROM generate_series(10000, 10100) g; RELEASE b;"
 						" SELECT * FROM slow WHERE id % 1000 = {0} + 30 FOR UPDATE".format(n))
@@ -518,10 +518,10 @@ def node_that_applies_nothing_is_not_waited_for(c):
 
 
 @long_test
-def session_whose_server_dies_leaves_nothing(c):
+def work_of_a_session_whose_server_dies_is_finished(c):
 	"""Also when its builder has committed what it was about to take."""
-	start_with(c, shards=4)
 	for event in ("shards-ready", "shards-taken"):
+		start_with(c, shards=4)
 		with Session(c, 1, "SET nodedb.stop_at = '%s'" % event) as session:
 			session.start("SELECT nodedb.change_shard_count('main', 2)")
 			stopped(c, 1, event, session.pid)
@@ -532,8 +532,8 @@ def session_whose_server_dies_leaves_nothing(c):
 		c.start(1)
 		c.wait_ready()
 		nothing_is_left(c)
-		equal(c.value(1, "SELECT count(*) FROM nodedb.shards WHERE table_name = 'main'::regclass"), "4")
-		same_everywhere(c, "main", *["main_%d" % i for i in range(4)])
+		equal(c.value(1, "SELECT count(*) FROM nodedb.shards WHERE table_name = 'main'::regclass"), "2")
+		same_everywhere(c, "main", "main_0", "main_1")
 
 
 @long_test

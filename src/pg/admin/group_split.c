@@ -24,6 +24,7 @@
 #include "state/replica/replica_status.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "shards/queue.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
 #include "util/relation_name.h"
@@ -118,7 +119,8 @@ static bool lock_and_reserve(void *arg)
 	}
 	ddl_reserve_cluster();
 	read_know_groups();
-	if (are_replicas_moving() || !split_plan_is_current(&attempt->plan, attempt->group))
+	if (are_replicas_moving() || !shard_queue_is_empty() ||
+		!split_plan_is_current(&attempt->plan, attempt->group))
 		return false;
 	foreach (cell, relids)
 		if (get_rel_name(lfirst_oid(cell)) != NULL)
@@ -150,6 +152,9 @@ static SplitPlan plan_and_lock(NdGroupId group)
 
 	for (;;)
 	{
+		/* The shards of a colocated set do not match while it is being resharded. */
+		while (!shard_queue_is_empty())
+			background_sleep(RETRY_MS);
 		attempt.plan = split_plan_make(group);
 		replica_moves_await(0);
 		if (!subtransaction_try(run_attempt, is_retried, &attempt))

@@ -13,6 +13,8 @@
  * 3. A table whose group is remote is emptied before the transaction commits. Replicas do the same
  *    right after the command.
  * 4. Rows from group 1 are never shipped, because every node has them.
+ * 5. Shards that are split or merged in place are not shipped either. The origin lacks the rows of
+ *    the remote ones, so that transaction belongs to a worker and reads nothing (shards/queue.c).
  */
 #include "gather.h"
 
@@ -39,6 +41,7 @@
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "storage/smgr.h"
 #include "utils/acl.h"
 #include "utils/inval.h"
 #include "utils/snapmgr.h"
@@ -191,7 +194,7 @@ Oid gather_begin_move(const DdlCommand *c)
 		begin_move_in_place(relid, (const SecLabelStmt *) c->stmt);
 		return InvalidOid;
 	}
-	if (!gather_must_ship(relid))
+	if (relid == regroup_table || !gather_must_ship(relid))
 	{
 		/* Sharding keeps its new shards itself, and must not have written anything before. */
 		if (IsA(c->stmt, SecLabelStmt))
@@ -218,13 +221,22 @@ static bool has_remote_group(Oid relid)
 	return nodedb_relid_is_distributed(relid) && replicas_group_is_remote(placement_group(relid));
 }
 
+static bool has_pages(Oid relid)
+{
+	Relation rel = table_open(relid, AccessExclusiveLock);
+	bool found = smgrnblocks(RelationGetSmgr(rel), MAIN_FORKNUM) > 0;
+
+	table_close(rel, NoLock);
+	return found;
+}
+
 static void empty_tables(void *relids)
 {
 	ListCell *cell;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, (List *) relids)
-		if (has_remote_group(lfirst_oid(cell)))
+		if (has_remote_group(lfirst_oid(cell)) && has_pages(lfirst_oid(cell)))
 			ddl_empty_table(lfirst_oid(cell));
 	PopActiveSnapshot();
 }

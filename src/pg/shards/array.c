@@ -8,7 +8,7 @@
  * rewrites the rows concurrently with writes, and all nodes switch files at the same log position.
  * An interrupted call leaves the table unchanged, and can be repeated at any time.
  */
-#include "shards.h"
+#include "layout.h"
 
 #include "access/table.h"
 #include "catalog/pg_type.h"
@@ -142,14 +142,10 @@ static void plan_compact_array(void *arg)
 {
 	Sharding *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
-	Oid *shards;
 
 	p->relid = PG_GETARG_OID(0);
 	ddl_shards_check(p);
-	shards = ddl_shards_required(p->relid, &p->n_shards, &p->column);
-	p->groups = palloc(p->n_shards * sizeof(NdGroupId));
-	for (int i = 0; i < p->n_shards; i++)
-		p->groups[i] = placement_group(shards[i]);
+	*p = layout_of_table(p->relid);
 	ddl_shards_check(p);
 	if (!dimensions_have_tiles(&p->key))
 		ereport(

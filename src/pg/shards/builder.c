@@ -13,6 +13,8 @@
  */
 #include "shards.h"
 #include "online.h"
+#include "queue.h"
+#include "state/replica/replicas.h"
 #include "state/worker/background.h"
 
 #include "util/database_state.h"
@@ -255,9 +257,25 @@ check_wanted(void)
 }
 
 static void
+report_blocker(const ShardsCopy *c, TimestampTz *blocked_since)
+{
+	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb blockers", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(work);
+	int			pid = ddl_shards_find_blocker(ddl_shards_copy_relid(c), blocked_since);
+	const char *message = pid == 0 ? "" : psprintf("waiting for the transaction of process %d", pid);
+
+	SpinLockAcquire(&shards_shared->lock);
+	strlcpy(shards_shared->message, message, sizeof(shards_shared->message));
+	SpinLockRelease(&shards_shared->lock);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(work);
+}
+
+static void
 follow(ShardsCopy *c)
 {
 	TimestampTz due = 0;
+	TimestampTz blocked_since = 0;
 	TransactionId xid;
 
 	for (int passes = 0; ddl_shards_copy_pass(c) > FEW_CHANGES && passes < PASSES_MAX; passes++)
@@ -266,6 +284,7 @@ follow(ShardsCopy *c)
 		shards_shared->passes = passes + 2;
 	}
 	XLogFlush(GetXLogWriteRecPtr());
+	report_blocker(c, &blocked_since);
 	ddl_shards_set_phase(SHARDS_READY);
 	while (!switcher_is_there(&xid))
 	{
@@ -275,6 +294,7 @@ follow(ShardsCopy *c)
 			TimestampTz began = GetCurrentTimestamp();
 
 			(void) ddl_shards_copy_pass(c);
+			report_blocker(c, &blocked_since);
 			due = GetCurrentTimestamp() + Max(PASS_EVERY_MS * INT64CONST(1000), 4 * (GetCurrentTimestamp() - began));
 		}
 		sleep_ms(POLL_MS);
@@ -357,7 +377,13 @@ nodedb_shard_builder_main(Oid database, MemoryContext context)
 {
 	ShardsJob	job;
 	bool		first;
+	uint64		moves = replicas_change_count();
 
+	if (MyBgworkerEntry->bgw_extra[0] != '\0')
+	{
+		shard_queue_resume(MyBgworkerEntry->bgw_extra);
+		return;
+	}
 	SpinLockAcquire(&shards_shared->lock);
 	first = shards_shared->pid == 0;
 	if (first)
@@ -379,6 +405,9 @@ nodedb_shard_builder_main(Oid database, MemoryContext context)
 		{
 			MemoryContextReset(context);
 			sleep_ms(100);
+			if (moves != replicas_change_count())
+				tries = 0;		/* it has given way to the mover */
+			moves = replicas_change_count();
 		}
 		/* The switch has dropped the files of remote shards, which must not count as left by a crash. */
 		forget_files();

@@ -16,7 +16,8 @@
  *
  * Memory: 8 bytes for each page of the table. The map itself is in a temporary file, a run for each page.
  *
- * Each pass, the last one under the lock as well, reads the pages that are not all-visible: of a table that VACUUM keeps up with those that have changed.
+ * The WAL from P(k) until after S(k+1) was taken names the pages whose LSN is above P(k), so a pass reads only those and the undecided ones. If that WAL is gone, or is larger than
+ * the table, the pass reads all pages that are not all-visible. Remote shards are left out, and the copy fails if one becomes local.
  *
  * Invariants:
  * 1. Between passes the copy holds exactly what the last snapshot sees, and that snapshot is registered.
@@ -25,10 +26,12 @@
  *
  * The first pass of an array sets the rows aside and writes them tile by tile (arrays/order.c). What comes later is behind them, until the table is copied again.
  */
-#include "shards.h"
+#include "changed_pages.h"
+#include "layout.h"
 #include "online.h"
 
 #include "state/applier/index_notes.h"
+#include "state/replica/replicas.h"
 #include "util/rights.h"
 
 #include "access/attmap.h"
@@ -110,6 +113,8 @@ struct ShardsCopy
 	TileOrder  *order;			/* during the first pass, when the key has tiles */
 	int			n_sources;
 	Source	   *sources;
+	List	   *remote;			/* the shards that are not among them */
+	int			modulus;
 	int			n_hidden;
 	Hidden	   *hidden;
 	TupleDesc	desc;			/* of these */
@@ -238,6 +243,43 @@ open_source(ShardsCopy *c, Source *s, Oid relid)
 	s->pages = MemoryContextAllocHuge(CurrentMemoryContext, s->cap * sizeof(uint64));
 }
 
+/* The mover must be able to lock them. */
+static void
+omit_remote_sources(ShardsCopy *c)
+{
+	int			kept = 0;
+
+	for (int i = 0; i < c->n_sources; i++)
+	{
+		Source	   *s = &c->sources[i];
+
+		if (!replicas_table_is_remote(s->rel))
+		{
+			c->sources[kept++] = *s;
+			continue;
+		}
+		c->remote = lappend_oid(c->remote, RelationGetRelid(s->rel));
+		table_close(s->rel, RelationGetRelid(s->rel) == c->relid ? NoLock : AccessShareLock);
+	}
+	c->n_sources = kept;
+}
+
+/* A shard may have changed its group without the builder's lock, so this compares the shards themselves. */
+static void
+check_locality(const ShardsCopy *c)
+{
+	bool		changed = false;
+	ListCell   *lc;
+
+	AcceptInvalidationMessages();
+	foreach(lc, c->remote)
+		changed |= !replicas_group_is_remote(placement_group(lfirst_oid(lc)));
+	for (int i = 0; i < c->n_sources; i++)
+		changed |= replicas_table_is_remote(c->sources[i].rel);
+	if (changed)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE), errmsg("a replica of the table has moved while it was being copied")));
+}
+
 /* As PostgreSQL hashes the columns of a partitioned table (ddl_shards_to_partitioned()). */
 static void
 find_hash(ShardsCopy *c, Relation table, const char *key)
@@ -292,6 +334,7 @@ ddl_shards_copy_begin(const ShardsJob *job)
 	first = c->sources[0].rel;
 	toast = first->rd_rel->reltoastrelid;
 	c->n_hidden = job->n_shards;
+	c->modulus = job->modulus;
 	c->hidden = palloc0(c->n_hidden * sizeof(Hidden));
 	for (i = 0; i < c->n_hidden; i++)
 	{
@@ -299,6 +342,7 @@ ddl_shards_copy_begin(const ShardsJob *job)
 		make_hidden(c, i, table, ddl_shards_options(RelationGetRelid(first)), OidIsValid(toast) ? ddl_shards_options(toast) : (Datum) 0);
 	}
 	table_close(table, NoLock);
+	omit_remote_sources(c);
 	list_files(c, false);
 	c->map = BufFileCreateTemp(false);
 	c->estate = CreateExecutorState();
@@ -362,7 +406,7 @@ insert(ShardsCopy *c, Datum *values, bool *nulls, CommandId command)
 			hashed[i] = values[c->key.at[i].column - 1];
 			hashed_null[i] = nulls[c->key.at[i].column - 1];
 		}
-		shard = compute_partition_hash_value(c->key.n, c->hash, c->collation, hashed, hashed_null) % (uint64) c->n_hidden;
+		shard = layout_shard_of_hash(c->n_hidden, c->modulus, compute_partition_hash_value(c->key.n, c->hash, c->collation, hashed, hashed_null));
 	}
 	h = &c->hidden[shard];
 	tuple = heap_form_tuple(RelationGetDescr(h->rel), values, nulls);
@@ -635,6 +679,27 @@ use_settings_of_indexes(const ShardsCopy *c)
 	}
 }
 
+static void
+mark_changed(const RelFileLocator *file, BlockNumber block, void *arg)
+{
+	ShardsCopy *c = arg;
+
+	for (int i = 0; i < c->n_sources; i++)
+		if (RelFileLocatorEquals(c->sources[i].file, *file) && block < c->sources[i].n_pages)
+			c->sources[i].pages[block] |= UNDECIDED;
+}
+
+/* Returns true if each known page that may have changed is now marked as undecided. */
+static bool
+mark_changed_pages(ShardsCopy *c)
+{
+	uint64		bytes = 0;
+
+	for (int i = 0; i < c->n_sources; i++)
+		bytes += (uint64) c->sources[i].n_pages * BLCKSZ;
+	return c->passes > 0 && GetXLogInsertRecPtr() - c->lsn < bytes && changed_pages_find(c->lsn, mark_changed, c);
+}
+
 int64
 ddl_shards_copy_pass(ShardsCopy *c)
 {
@@ -643,9 +708,13 @@ ddl_shards_copy_pass(ShardsCopy *c)
 	CommandId	command;
 	Look	   *look = palloc(sizeof(Look));
 	int64		changes = 0;
+	bool		are_marked;
 	Rights		before;
 
+	check_locality(c);
+	ddl_shards_copy_give_way(c);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	are_marked = mark_changed_pages(c);
 	CommandCounterIncrement();
 	command = GetCurrentCommandId(true);
 	/* For expressions of indexes, as PostgreSQL evaluates them. */
@@ -660,6 +729,8 @@ ddl_shards_copy_pass(ShardsCopy *c)
 		ddl_shards_copy_give_way(c);
 		for (BlockNumber block = 0; block < n; block++)
 		{
+			if (are_marked && block < s->n_pages && !(s->pages[block] & UNDECIDED))
+				continue;
 			CHECK_FOR_INTERRUPTS();
 			if (look_at(c, s, block, snapshot, look))
 				changes += do_page(c, s, block, look, command);

@@ -16,26 +16,27 @@
  *
  * Invariants:
  * 1. The copy is the builder's transaction, open from the first row to the switch: what ends the builder before (an error, a crash, a session that is gone) leaves nothing of it. Rows of the
- *    copy are younger than every snapshot that was taken before the last moment: to those the table is empty, as it is with PostgreSQL's own rewriting ALTER TABLE; a snapshot
+ *    copy are younger than every snapshot that was taken before the last moment: those get 40001 (state/replica/resharded.h); a snapshot
  *    taken later sees all of them, and meanwhile nobody else can change the table.
  * 2. A copy is taken by a switcher only that has changed nothing in its transaction, so that what is committed is all that there is to see; by an applier only when the schema change is
  *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. A bulk applier takes it while it prepares the schema change,
  *    because the last pass grows with the table and must not delay other commits. All others, and a preparation that starts again, copy the rows under the lock.
  * 3. Whether a node takes what it has prepared or copies under the lock, the same rows end in the same tables. No node needs another's copy.
- * 4. The builder holds ACCESS SHARE on the table and its shards until it yields: what it copies has the same columns and files all the time. It gives way to whoever waits for more.
+ * 4. The builder holds ACCESS SHARE on the table and its local shards until it yields: what it copies has the same columns and files all the time. It gives way to whoever waits for more.
  */
 #ifndef NODEDB_DDL_SHARDS_ONLINE_H
 #define NODEDB_DDL_SHARDS_ONLINE_H
 
 #include "ddl/ddl_internal.h"
 
-#include "arrays/arrays.h"
+#include "shards.h"
 
 #include "storage/dsm.h"
 #include "storage/spin.h"
 #include "utils/rel.h"
 
 #define SHARDS_PREFIX "shard_build_"	/* of the names of the builder's tables, in schema nodedb */
+#define SHARDS_OWNER_GONE_MS 30000	/* after this time, the sessions of a disconnected node count as ended */
 
 typedef enum ShardsPhase
 {
@@ -58,6 +59,7 @@ typedef struct ShardsJob
 	char		table[NAMEDATALEN];
 	char		column[DIMENSIONS_TEXT_MAX];	/* the partition key's text (arrays/arrays.h); empty: one table */
 	int			n_shards;		/* of the new ones; 1 for one table */
+	int			modulus;		/* their base modulus (layout.h) */
 } ShardsJob;
 
 typedef struct ShardsShared
@@ -65,6 +67,7 @@ typedef struct ShardsShared
 	slock_t		lock;			/* all of it */
 
 	/* session */
+	NameData	driver;			/* of the queue (queue.c); empty: none */
 	int			want_pid;		/* 0: none */
 	uint32		want_number;
 	ShardsJob	want;
@@ -82,7 +85,7 @@ typedef struct ShardsShared
 	int64		rows;			/* copied, by the first pass */
 	int64		rows_estimated;
 	int			passes;
-	char		message[256];	/* FAILED: why */
+	char		message[256];	/* FAILED: why; READY: the transaction that the switch should wait for, if any */
 
 	/* switcher */
 	int			switcher_pid;	/* 0: none */
@@ -107,10 +110,14 @@ extern char *ddl_shards_hidden_name(int shard, Oid index);
 
 /* ---- wait.c: the session ---- */
 /* Returns when all nodes are ready, or at once where that is not to be had: then the rows are copied under the lock. ereports what a node reports. */
-extern void ddl_shards_prepare(Oid relid, const char *column, int n_shards);
+extern void ddl_shards_prepare(const Sharding *p, bool awaits_blockers);
 
 /* Has a builder left tables or files in this database? Needs an SPI connection. */
 extern bool ddl_shards_have_leftovers(void);
+
+/* ---- blockers.c ---- */
+/* The process of a long transaction that uses the table, or 0. Cancels autovacuum. Pass the same variable each time, at first with 0. */
+extern int	ddl_shards_find_blocker(Oid relid, TimestampTz *blocked_since);
 
 /* ---- lock.c ---- */
 /* Locks the table, its shards and the tables that foreign keys connect it with, on this node and in the modes that the switch needs. */
@@ -120,8 +127,8 @@ extern void ddl_shards_lock(Oid relid);
 /* Another schema change of these tables is about to run here: the builder of one of them begins anew behind it. */
 extern void ddl_shards_give_way(List *relids);
 extern bool ddl_shards_are_prepared(void);
-/* Before the table is locked: true: this node's builder has what is needed, and has let go of its lock. column NULL: one table. */
-extern bool ddl_shards_yield(Oid relid, const char *column, int n_shards);
+/* Before the table is locked: true: this node's builder has what is needed, and has let go of its lock. */
+extern bool ddl_shards_yield(const Sharding *p);
 /* With the table locked: true: the builder's tables have all rows. */
 extern bool ddl_shards_finish(void);
 /* The shards, in order of remainders, take the builder's files, with indexes for those of `table`; or one table does. */

@@ -19,7 +19,6 @@
 #include "util/hash_partitions.h"
 #include "util/process_mode.h"
 #include "util/relation_name.h"
-#include "util/setting_save.h"
 #include "util/subtransaction.h"
 
 #include "access/xact.h"
@@ -124,15 +123,6 @@ List *partitioned_find_pending(const Sharding *root)
 	return pending;
 }
 
-static void issue_quietly(const Sharding *partition)
-{
-	int level = NewGUCNestLevel();
-
-	setting_save("client_min_messages", "warning");
-	ddl_shards_issue(partition);
-	AtEOXact_GUC(true, level);
-}
-
 void partitioned_finish(const Sharding *root)
 {
 	Sharding layout = *root;
@@ -145,7 +135,7 @@ void partitioned_finish(const Sharding *root)
 	foreach (cell, partitioned_find_pending(&layout))
 	{
 		layout.relid = lfirst_oid(cell);
-		issue_quietly(&layout);
+		ddl_shards_issue(&layout);
 	}
 }
 
@@ -186,7 +176,7 @@ static void shard_new_partition(Oid relid)
 		layout.relid = lfirst_oid(cell);
 		if (!shard_tree_is_sharded(layout.relid) &&
 			subtransaction_try(check_partition, warn_of_refusal, &layout))
-			issue_quietly(&layout);
+			ddl_shards_issue(&layout);
 	}
 }
 

@@ -11,7 +11,7 @@
  * 1. A row keeps its values. Columns that were dropped, and values for rows from before ADD COLUMN, are left behind: every row is formed anew.
  * 2. Nothing is captured, no trigger fires and no constraint is checked: the rows have been in the table before. Indexes are built behind them.
  */
-#include "shards.h"
+#include "layout.h"
 
 #include "arrays/arrays.h"
 #include "ddl/locked_rows.h"
@@ -42,6 +42,7 @@ typedef struct Move
 	Target	   *targets;
 	int			n_targets;
 	PartitionKey key;			/* chooses among the targets; NULL: there is only one */
+	int			modulus;
 	TileOrder  *order;			/* NULL, or the rows are only set aside there */
 	int64		rows;
 	int64		blocks;			/* of the sources before this one */
@@ -66,7 +67,7 @@ remainder_of(const Move *m, Datum *row, bool *nulls)
 		hashed[i] = row[m->key->partattrs[i] - 1];
 		hashed_null[i] = nulls[m->key->partattrs[i] - 1];
 	}
-	return (int) (compute_partition_hash_value(m->key->partnatts, m->key->partsupfunc, m->key->partcollation, hashed, hashed_null) % (uint64) m->n_targets);
+	return layout_shard_of_hash(m->n_targets, m->modulus, compute_partition_hash_value(m->key->partnatts, m->key->partsupfunc, m->key->partcollation, hashed, hashed_null));
 }
 
 static void
@@ -148,7 +149,7 @@ ddl_shards_spread(Oid table, Oid from, const Oid *shards, int n_shards)
 	Relation	rel = table_open(table, NoLock);
 	Relation	source = table_open(from, NoLock);
 	Target	   *targets = palloc(n_shards * sizeof(Target));
-	Move		m = {targets, n_shards, RelationGetPartitionKey(rel)};
+	Move		m = {targets, n_shards, RelationGetPartitionKey(rel), layout_modulus_of_table(rel)};
 	Dimensions	dimensions;
 
 	begin(table, RelationGetNumberOfBlocks(source));
@@ -196,7 +197,7 @@ ddl_shards_gather(Oid table, const Oid *shards, int n_shards, Oid to)
 		Relation	source = table_open(shards[i], NoLock);
 
 		target = target_open(to, RelationGetDescr(source));
-		/* The origin ships the rows of remote shards. */
+		/* The rows of a remote shard stay in its group, or the origin ships them. */
 		if (!replicas_table_is_remote(source))
 			locked_rows_read(source, move_row, &m);
 		m.blocks += RelationGetNumberOfBlocks(source);

@@ -5,7 +5,7 @@
  * the command is shard_array(), with the key's text (arrays/arrays.h). It goes through the log as any schema change, and each node runs it on its own rows, at the same place of
  * the log:
  *   1. checks: what partitions cannot keep is refused
- *   2. is it partitioned already: its rows are gathered in a table, the partitions are detached and dropped, the catalogs say that it is a plain table again
+ *   2. is it partitioned already: its rows are gathered in a table, the partitions are dropped, the catalogs say that it is a plain table again
  *   3. the catalogs say that it is partitioned (catalog.c); PostgreSQL makes the partitions, with indexes, constraints and triggers
  *   4. the rows are spread over them (rows.c)
  * The table keeps its oid, and all that hangs on it. Where this node has prepared the files of the result (online.h), these are taken instead, and no row moves.
@@ -16,7 +16,7 @@
  * Nothing is written down about shards but PostgreSQL's partitions and the groups of these (placement.h): a table that is partitioned by hash by other means is
  * as good, and a dump restores it.
  *
- * As with PostgreSQL's own rewriting forms of ALTER TABLE, a transaction whose snapshot is older finds the table empty.
+ * A transaction whose snapshot is older gets 40001 (state/replica/resharded.h).
  */
 #include "ddl/branches.h"
 #include "ddl/ddl.h"
@@ -29,14 +29,18 @@
 #include "partitioned.h"
 #include "shard_tree.h"
 #include "shards.h"
+#include "layout.h"
 #include "online.h"
+#include "queue.h"
 
 #include "state/member/damage.h"
 #include "placement.h"
+#include "state/replica/regroup.h"
 #include "state/replica/replicas.h"
 #include "util/hash_partitions.h"
+#include "state/replica/resharded.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
-#include "util/subtransaction.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "stop_event.h"
@@ -56,6 +60,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
@@ -103,9 +108,8 @@ PG_FUNCTION_INFO_V1(nodedb_shard_array);
 
 /* ---- the shards that a table has ---- */
 
-/* Oids of its partitions by remainder, when it is partitioned by the hash of columns into partitions of one modulus that are all distributed tables; else NULL. */
-static Oid *
-shards_of(Oid relid, int *n, char **key_text)
+Oid *
+ddl_shards_of(Oid relid, int *n, char **key_text)
 {
 	Relation	rel = table_open(relid, AccessShareLock);
 	PartitionKey key;
@@ -117,9 +121,8 @@ shards_of(Oid relid, int *n, char **key_text)
 		key = RelationGetPartitionKey(rel);
 		desc = RelationGetPartitionDesc(rel, true);
 		*n = desc->nparts;
-		/* as many partitions as the largest modulus says: they have all remainders of this one modulus */
 		*key_text = dimensions_of_partitions(key, RelationGetDescr(rel));
-		if (*key_text != NULL && desc->nparts > 0 && get_hash_partition_greatest_modulus(desc->boundinfo) == desc->nparts)
+		if (*key_text != NULL && layout_modulus_of_table(rel) > 0)
 		{
 			shards = palloc(desc->nparts * sizeof(Oid));
 			for (int i = 0; shards != NULL && i < desc->nparts; i++)
@@ -137,7 +140,7 @@ shards_of(Oid relid, int *n, char **key_text)
 Oid *
 ddl_shards_required(Oid relid, int *n, char **key)
 {
-	Oid		   *shards = shards_of(relid, n, key);
+	Oid		   *shards = ddl_shards_of(relid, n, key);
 
 	if (shards == NULL)
 		ereport(ERROR,
@@ -304,7 +307,7 @@ check_builds(void *arg)
 	Datum		values[] = {CStringGetTextDatum(get_namespace_name(get_rel_namespace(p->relid))), ObjectIdGetDatum(p->relid)};
 
 	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND table_name IN"
-							  " (SELECT c.relname FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid WHERE $2 IN (c.oid, i.inhparent))", 2, types, values, NULL, true, 1) != SPI_OK_SELECT)
+							  " (SELECT c.relname FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid WHERE $2 IN (c.oid, i.inhparent))", 2, types, values, NULL, false, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed > 0)
 		ereport(ERROR,
@@ -350,6 +353,8 @@ ddl_shards_check(Sharding *p)
 	if (p->column == NULL)
 		return;
 	ddl_shards_check_count(p->n_shards);
+	if (layout_base_modulus(p) < p->n_shards && !apply_active && !shard_queue_is_supported())
+		refuse(p->relid, "Shards with two moduli need nodedb 0.7 on all nodes.", "Finish the upgrade.");
 	for (int i = 0; i < p->n_shards && !apply_active; i++)
 		if (p->groups[i] < 1 || p->groups[i] > placement_groups())
 			ereport(ERROR,
@@ -515,7 +520,8 @@ make_partitions(const Sharding *p, const char *options)
 
 		CHECK_FOR_INTERRUPTS();
 		shards[i] = make_partition(psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb%s",
-											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid), p->n_shards, i, options), form.relowner);
+											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid),
+											layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options), form.relowner);
 		gather_keep(shards[i]);
 		shard_tree_label(shards[i], p->groups[i]);
 		CacheInvalidateRelcacheByRelid(shards[i]);
@@ -570,6 +576,37 @@ distribute(const Sharding *p, Rows rows)
 	CommandCounterIncrement();
 }
 
+/* A foreign key to the table has a part for each shard. DETACH PARTITION would drop it too, but would search the referencing table first. */
+static void
+drop_references(Oid shard)
+{
+	SysScanDesc scan = catalog_scan_dependents(RelationRelationId, shard);
+	ObjectAddresses *objects = new_object_addresses();
+	List	   *constraints = NIL;
+	HeapTuple	tuple;
+	ListCell   *lc;
+
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		if (((Form_pg_depend) GETSTRUCT(tuple))->classid == ConstraintRelationId)
+			constraints = list_append_unique_oid(constraints, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
+	catalog_scan_end(scan);
+	foreach(lc, constraints)
+	{
+		ObjectAddress object;
+		Form_pg_constraint form;
+
+		tuple = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(lfirst_oid(lc)));
+		form = HeapTupleIsValid(tuple) ? (Form_pg_constraint) GETSTRUCT(tuple) : NULL;
+		ObjectAddressSet(object, ConstraintRelationId, lfirst_oid(lc));
+		if (form != NULL && form->confrelid == shard &&
+			deleteDependencyRecordsForClass(ConstraintRelationId, form->oid, ConstraintRelationId, DEPENDENCY_INTERNAL) > 0)
+			add_exact_object_address(&object, objects);
+	}
+	CommandCounterIncrement();
+	performMultipleDeletions(objects, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
+	CommandCounterIncrement();
+}
+
 static void
 undistribute(Oid relid, Rows rows)
 {
@@ -582,9 +619,7 @@ undistribute(Oid relid, Rows rows)
 		ddl_shards_gather(relid, shards, n, heap);
 	for (int i = 0; i < n; i++)
 	{
-		/* Foreign keys of other tables refer to the shard as well: PostgreSQL's DETACH unties them, when none of its rows is referred to. */
-		ddl_empty_table(shards[i]);
-		run_part(psprintf("ALTER TABLE %s DETACH PARTITION %s", qualified(relid), qualified(shards[i])));
+		drop_references(shards[i]);
 		drop(shards[i]);
 	}
 	ddl_shards_to_plain(relid, heap);
@@ -612,11 +647,20 @@ read_groups(Sharding *p, ArrayType *array)
 		p->groups[i] = nulls[i] || DatumGetInt32(groups[i]) < 0 ? 0 : (NdGroupId) DatumGetInt32(groups[i]);
 }
 
+void
+ddl_shards_raise_changed(Oid relid)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_IN_USE),
+			 errmsg("another command has changed the shards of table \"%s\"", get_rel_name(relid)),
+			 errhint("Check nodedb.shards, and repeat the call.")));
+}
+
 /* Here, on this node; the hook sees to the others. */
 static void
-shard(text *table, char *column, ArrayType *groups)
+shard(text *table, char *column, ArrayType *groups, int modulus)
 {
-	Sharding	p = {.column = column};
+	Sharding	p = {.column = column, .modulus = modulus};
 	RangeVar   *name = makeRangeVarFromNameList(textToQualifiedNameList(table));
 	Relation	rel;
 	Rights		caller;
@@ -627,9 +671,11 @@ shard(text *table, char *column, ArrayType *groups)
 
 	if (column != NULL)
 		read_groups(&p, groups);
+	if (modulus != 0 && (modulus > p.n_shards || modulus <= p.n_shards / 2))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("modulus %d does not fit %d shards", modulus, p.n_shards)));
 	p.relid = RangeVarGetRelidExtended(name, NoLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
-	prepared = !ddl_in_branch && ddl_shards_yield(p.relid, p.column, p.column == NULL ? 1 : p.n_shards);
+	prepared = !ddl_in_branch && ddl_shards_yield(&p);
 	ddl_shards_lock(p.relid);
 	p.relid = RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	locked = GetCurrentTimestamp();
@@ -640,6 +686,8 @@ shard(text *table, char *column, ArrayType *groups)
 	if (apply_active && p.column != NULL)
 		index_unshared_drop_all(p.relid);
 	ddl_shards_check(&p);
+	if (p.relid == regroup_table && !layout_is_in_place(&p))
+		ddl_shards_raise_changed(p.relid);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
 	table_close(rel, NoLock);
@@ -647,6 +695,7 @@ shard(text *table, char *column, ArrayType *groups)
 	prepared = prepared && ddl_shards_finish();
 	rows = prepared ? ROWS_PREPARED : ddl_in_branch ? ROWS_LEFT : ROWS_HERE;
 	STOP_EVENT("shards-taken");
+	resharded_note();
 
 	caller = rights_of_nodedb(rights_search_path());	/* who has the table may lack rights to its schema */
 	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
@@ -672,17 +721,17 @@ nodedb_shard_table(PG_FUNCTION_ARGS)
 {
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) != PG_ARGISNULL(2))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table, column and groups must not be null")));
-	shard(PG_GETARG_TEXT_PP(0), PG_ARGISNULL(1) ? NULL : NameStr(*PG_GETARG_NAME(1)), PG_ARGISNULL(2) ? NULL : PG_GETARG_ARRAYTYPE_P(2));
+	shard(PG_GETARG_TEXT_PP(0), PG_ARGISNULL(1) ? NULL : NameStr(*PG_GETARG_NAME(1)), PG_ARGISNULL(2) ? NULL : PG_GETARG_ARRAYTYPE_P(2), 0);
 	PG_RETURN_NULL();
 }
 
-/* CALL nodedb.shard_array(table, key, groups) */
+/* CALL nodedb.shard_array(table, key, groups), or shard_table(table, key, groups, modulus) */
 Datum
 nodedb_shard_array(PG_FUNCTION_ARGS)
 {
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || PG_ARGISNULL(2))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table, key and groups must not be null")));
-	shard(PG_GETARG_TEXT_PP(0), text_to_cstring(PG_GETARG_TEXT_PP(1)), PG_GETARG_ARRAYTYPE_P(2));
+	shard(PG_GETARG_TEXT_PP(0), text_to_cstring(PG_GETARG_TEXT_PP(1)), PG_GETARG_ARRAYTYPE_P(2), PG_NARGS() > 3 && !PG_ARGISNULL(3) ? PG_GETARG_INT32(3) : 0);
 	PG_RETURN_NULL();
 }
 
@@ -698,14 +747,22 @@ hint_at_analyze(const Sharding *p)
 	return errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.");
 }
 
-static void
-issue(const Sharding *p)
+void
+ddl_shards_issue(const Sharding *p)
 {
 	bool		one_column = p->key.n == 1 && !p->key.at[0].tiled;
+	bool		two_moduli = layout_base_modulus(p) < p->n_shards;
 	StringInfoData text;
 
+	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
+	check_relation(p);
+	if (partitioned_by_application(p->relid))
+	{
+		partitioned_finish(p);
+		return;
+	}
 	initStringInfo(&text);
-	appendStringInfo(&text, "CALL nodedb.%s(%s, ", p->column == NULL || one_column ? "shard_table" : "shard_array", quote_literal_cstr(qualified(p->relid)));
+	appendStringInfo(&text, "CALL nodedb.%s(%s, ", p->column == NULL || one_column || two_moduli ? "shard_table" : "shard_array", quote_literal_cstr(qualified(p->relid)));
 	if (p->column == NULL)
 		appendStringInfoString(&text, "NULL, NULL)");
 	else
@@ -713,9 +770,19 @@ issue(const Sharding *p)
 		appendStringInfo(&text, "%s, '{", quote_literal_cstr(p->column));
 		for (int i = 0; i < p->n_shards; i++)
 			appendStringInfo(&text, "%s%u", i > 0 ? "," : "", p->groups[i]);
-		appendStringInfoString(&text, "}')");
+		appendStringInfoString(&text, two_moduli ? psprintf("}', %d)", p->modulus) : "}')");
 	}
 	ddl_run(text.data);
+}
+
+void
+ddl_shards_report(const Sharding *p)
+{
+	bool		one_column = p->key.n == 1 && !p->key.at[0].tiled;
+
+	AcceptInvalidationMessages();
+	if (get_rel_name(p->relid) == NULL)
+		return;
 	if (p->column != NULL && !one_column)
 		ereport(NOTICE,
 				(errmsg("table \"%s\" is distributed over %d shards", get_rel_name(p->relid), p->n_shards),
@@ -740,12 +807,8 @@ ddl_shards_choose_groups(Sharding *p, int n_shards)
 	p->groups = palloc(Max(p->n_shards, 1) * sizeof(NdGroupId));
 	for (int i = 0; i < p->n_shards; i++)
 		p->groups[i] = first + i % groups;
-}
-
-void
-ddl_shards_issue(const Sharding *p)
-{
-	issue(p);
+	p->modulus = 0;
+	p->groups_are_default = true;
 }
 
 void
@@ -759,6 +822,7 @@ ddl_shards_read_layout(Oid relid, Sharding *layout)
 	layout->groups = palloc(layout->n_shards * sizeof(NdGroupId));
 	for (int i = 0; i < layout->n_shards; i++)
 		layout->groups[i] = placement_group(shards[i]);
+	layout->modulus = layout_of_table(relid).modulus;
 }
 
 /* As another table has them. */
@@ -881,49 +945,10 @@ ask_change(void *arg)
 	ddl_shards_read_layout(p->relid, p);
 	ddl_shards_check_count(PG_GETARG_INT32(1));
 	ddl_shards_choose_groups(p, PG_GETARG_INT32(1));
+	((ShardsAsked *) arg)->keeps_keys = true;
+	((ShardsAsked *) arg)->with_colocated = PG_NARGS() < 3 || PG_GETARG_BOOL(2);
 	check_asked(arg);
 	((ShardsAsked *) arg)->tables = shard_tree_leaves(p->relid);
-}
-
-typedef struct Asking
-{
-	void		(*ask) (void *arg);
-	ShardsAsked *asked;
-} Asking;
-
-static bool
-ask_and_roll_back(void *arg)
-{
-	const Asking *asking = arg;
-
-	asking->ask(asking->asked);
-	return false;
-}
-
-/* What is asked for is looked at in a subtransaction that is undone: while nodes prepare, which may take long, this session holds no lock on any of the tables. */
-void
-ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg))
-{
-	ShardsAsked a = {.fcinfo = fcinfo};
-
-	session_check_node();
-	(void) subtransaction_keep_if(ask_and_roll_back, &(Asking) {ask, &a});
-	if (partitioned_by_application(a.p.relid))
-	{
-		Sharding	partition = a.p;
-
-		for (int i = 0; i < list_length(a.tables); i++)
-		{
-			partition.relid = list_nth_oid(a.tables, i);
-			issue(&partition);
-		}
-		partitioned_finish(&a.p);
-		return;
-	}
-	ddl_shards_prepare(a.p.relid, a.p.column, a.p.column == NULL ? 1 : a.p.n_shards);
-	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
-	check_relation(&a.p);
-	issue(&a.p);
 }
 
 Datum

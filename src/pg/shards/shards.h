@@ -20,6 +20,8 @@ typedef struct Sharding
 	Dimensions	key;			/* what it means */
 	int			n_shards;
 	NdGroupId  *groups;
+	int			modulus;		/* the base modulus (layout.h); 0: n_shards */
+	bool		groups_are_default; /* another layout of as many shards would do */
 } Sharding;
 
 typedef struct ShardsAsked
@@ -27,15 +29,21 @@ typedef struct ShardsAsked
 	FunctionCallInfo fcinfo;	/* of the function that was called */
 	Sharding	p;
 	List	   *tables;			/* OIDs of the partitions that change instead of p.relid (partitioned.h) */
+	bool		keeps_keys;		/* each sharded table keeps its own key */
+	bool		with_colocated;
 } ShardsAsked;
 
-/* ---- shards.c: commands ---- */
+/* ---- request.c ---- */
 /* `ask` finds out from a ShardsAsked's call what is wanted, and checks it; the nodes prepare it, and the schema change is issued. */
 extern void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg));
+
+/* ---- shards.c: commands ---- */
+/* Run the schema change, and report it to the client. */
+extern void ddl_shards_issue(const Sharding *p);
+extern void ddl_shards_report(const Sharding *p);
+pg_noreturn extern void ddl_shards_raise_changed(Oid relid);
 /* Raises what is wrong with it; fills in what the names mean. */
 extern void ddl_shards_check(Sharding *p);
-/* Run the schema change for one table that has been checked. */
-extern void ddl_shards_issue(const Sharding *p);
 /* Fill in the key's text and the groups of a sharded table. ereports for any other table. */
 extern void ddl_shards_read_layout(Oid relid, Sharding *layout);
 extern void ddl_shards_check_count(int n_shards);
@@ -43,6 +51,8 @@ extern void ddl_shards_check_count(int n_shards);
 extern void ddl_shards_choose_groups(Sharding *p, int n_shards);
 /* The shards by remainder, and the key's text. ereports for any other table. */
 extern Oid *ddl_shards_required(Oid relid, int *n, char **key);
+/* The same, but returns NULL for any other table. */
+extern Oid *ddl_shards_of(Oid relid, int *n, char **key_text);
 
 /*
  * ---- catalog.c: the catalogs of a table and its indexes ----

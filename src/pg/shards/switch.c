@@ -6,7 +6,7 @@
  *
  * Invariants: those of catalog.c; what the shard takes over was made by a transaction that is committed, so WAL is written for it.
  */
-#include "shards.h"
+#include "layout.h"
 #include "online.h"
 
 #include "stop_event.h"
@@ -82,15 +82,15 @@ wait_for(ShardsPhase from, ShardsPhase wanted)
 
 /* The builder has this table in hand; is it what is wanted now, and ready? What is not would only stand in the way. */
 static bool
-is_ready(Oid relid, const char *column, int n_shards, bool usable)
+is_ready(const Sharding *p, bool usable)
 {
 	bool		ready = false;
 
 	SpinLockAcquire(&shards_shared->lock);
-	if (shards_shared->pid != 0 && shards_shared->relid == relid)
+	if (shards_shared->pid != 0 && shards_shared->relid == p->relid)
 	{
-		ready = usable && shards_shared->phase == SHARDS_READY && !shards_shared->unwanted && shards_shared->job.n_shards == n_shards &&
-			strcmp(shards_shared->job.column, column) == 0;
+		ready = usable && shards_shared->phase == SHARDS_READY && !shards_shared->unwanted && shards_shared->job.n_shards == Max(p->n_shards, 1) &&
+			shards_shared->job.modulus == layout_base_modulus(p) && strcmp(shards_shared->job.column, p->column == NULL ? "" : p->column) == 0;
 		if (!ready && shards_shared->phase != SHARDS_DONE)
 		{
 			shards_shared->unwanted = true;
@@ -113,13 +113,13 @@ ddl_shards_are_prepared(void)
 }
 
 bool
-ddl_shards_yield(Oid relid, const char *column, int n_shards)
+ddl_shards_yield(const Sharding *p)
 {
 	/* Invariant 2 of online.h. */
 	bool		again = apply_active && !apply_alone && !apply_prepares && apply_can_ask_alone;
 	bool		usable = again || ((!apply_active || apply_alone || apply_prepares) && !TransactionIdIsValid(GetTopTransactionIdIfAny()));
 
-	if (!is_ready(relid, column == NULL ? "" : column, n_shards, usable))
+	if (!is_ready(p, usable))
 		return false;
 	if (again)
 		apply_ask_alone();

@@ -8,17 +8,19 @@
  * Not waited for are nodes that are not connected or stand still (wait_headway()): they copy the rows at the schema change's place in the log. A node that reports that it cannot prepare the
  * table is an error, nothing has changed anywhere: at the schema change it would most likely fail as well, and stop applying.
  *
- * Not prepared, but copied under the lock: a small table (nodedb.shard_online_size); in a transaction block, in one that has changed something, or above READ COMMITTED, where the session could not look
- * how far the others are without keeping its snapshot, or the builders would not see what it has done; and a table whose rows only some nodes have (ddl/gather.c).
+ * request.c decides which tables are prepared. The rows with a negative node_id belong to queue.c.
  */
 #include "ddl/ddl.h"
 #include "ddl/gather.h"
-#include "shards.h"
+#include "layout.h"
 #include "online.h"
+#include "partitioned.h"
+#include "queue.h"
 
 #include "state/member/major_upgrade.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
+#include "state/replica/regroup.h"
 #include "session/session.h"
 #include "transaction_end.h"
 #include "wait.h"
@@ -29,14 +31,11 @@
 #include "shmem.h"
 #include "stop_event.h"
 
-#include "access/relation.h"
 #include "access/xact.h"
-#include "catalog/pg_inherits.h"
 #include "catalog/pg_type_d.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "pgstat.h"
-#include "storage/bufmgr.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
@@ -50,7 +49,6 @@
 
 #define POLL_MS 100
 #define PUBLISH_EVERY_MS 1000
-#define OWNER_GONE_MS 30000
 
 /* ---- the session ---- */
 
@@ -60,6 +58,7 @@ typedef struct Wait
 	WaitHeadway headway;
 	dsm_segment *description;
 	MemoryContext context;
+	bool		awaits_blockers;
 	/* answers */
 	int64		rows;			/* of this session, in nodedb.shard_builds */
 	int64		open;			/* nodes that are waited for */
@@ -71,7 +70,10 @@ static bool wanting = false;	/* this transaction does */
 void
 shards_at_xact(XactEvent event)
 {
-	if (!wanting || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
+	if (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT)
+		return;
+	shard_queue_release();
+	if (!wanting)
 		return;
 	wanting = false;
 	SpinLockAcquire(&shards_shared->lock);
@@ -79,26 +81,6 @@ shards_at_xact(XactEvent event)
 		shards_shared->want_pid = 0;
 	SpinLockRelease(&shards_shared->lock);
 	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
-}
-
-/* To be copied. */
-static uint64
-bytes_of(Oid relid)
-{
-	List	   *relids = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE ? find_inheritance_children(relid, NoLock) : list_make1_oid(relid);
-	uint64		bytes = 0;
-	ListCell   *lc;
-
-	foreach(lc, relids)
-	{
-		Relation	rel = try_relation_open(lfirst_oid(lc), AccessShareLock);
-
-		if (rel == NULL)
-			continue;
-		bytes += (uint64) RelationGetNumberOfBlocks(rel) * BLCKSZ;
-		relation_close(rel, AccessShareLock);
-	}
-	return bytes;
 }
 
 /* False: another session of this node is in line before us. */
@@ -127,15 +109,16 @@ static void
 look(void *arg)
 {
 	Wait	   *w = arg;
-	Oid			types[] = {TEXTOID, INT4ARRAYOID};
-	Datum		values[] = {CStringGetTextDatum(w->job.session), wait_headway_still(&w->headway)};
+	Oid			types[] = {TEXTOID, INT4ARRAYOID, BOOLOID};
+	Datum		values[] = {CStringGetTextDatum(w->job.session), wait_headway_still(&w->headway), BoolGetDatum(w->awaits_blockers)};
 	bool		isnull;
 	char	   *failed;
 
-	if (SPI_execute_with_args("SELECT pg_catalog.count(*), pg_catalog.count(*) FILTER (WHERE b.state NOT IN ('ready', 'failed') AND (n.connected AND b.node_id <> ALL ($2) OR n.is_self)),"
+	if (SPI_execute_with_args("SELECT pg_catalog.count(*), pg_catalog.count(*) FILTER (WHERE (b.state NOT IN ('ready', 'failed') OR $3 AND b.message IS NOT NULL)"
+							  " AND (n.connected AND b.node_id <> ALL ($2) OR n.is_self)),"
 							  " pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) FILTER (WHERE b.state = 'failed')"
-							  " FROM nodedb.shard_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.session = $1",
-							  2, types, values, NULL, true, 1) != SPI_OK_SELECT || SPI_processed != 1)
+							  " FROM nodedb.shard_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.session = $1 AND b.node_id >= 0",
+							  3, types, values, NULL, true, 1) != SPI_OK_SELECT || SPI_processed != 1)
 		elog(ERROR, "nodedb: could not read nodedb.shard_builds");
 	w->rows = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
 	w->open = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &isnull));
@@ -160,26 +143,28 @@ sleep_and_look(Wait *w)
 }
 
 void
-ddl_shards_prepare(Oid relid, const char *column, int n_shards)
+ddl_shards_prepare(const Sharding *p, bool awaits_blockers)
 {
+	Oid			relid = p->relid;
 	Wait	   *w;
 	char	   *name;
 	const char *session;
 	bool		announced = false;
 
-	if (!nodedb_replicate_ddl || IsTransactionBlock() || IsolationUsesXactSnapshot() || TransactionIdIsValid(GetTopTransactionIdIfAny()) ||
-		gather_must_ship(relid) || bytes_of(relid) < (uint64) nodedb_shard_online_size * 1024)
+	if (partitioned_by_application(relid) || (relid != regroup_table && gather_must_ship(relid)))
 		return;
 	major_upgrade_refuse_schema_change();
 	w = palloc0(sizeof(Wait));
+	w->awaits_blockers = awaits_blockers && LockTimeout == 0;
 	w->context = CurrentMemoryContext;
 	name = get_rel_name(relid);
 	if (name == NULL)
 		return;					/* dropped since it was looked at; the caller looks again */
 	strlcpy(w->job.table, name, NAMEDATALEN);
 	strlcpy(w->job.schema, get_namespace_name(get_rel_namespace(relid)), NAMEDATALEN);
-	strlcpy(w->job.column, column == NULL ? "" : column, sizeof(w->job.column));
-	w->job.n_shards = n_shards;
+	strlcpy(w->job.column, p->column == NULL ? "" : p->column, sizeof(w->job.column));
+	w->job.n_shards = Max(p->n_shards, 1);
+	w->job.modulus = layout_base_modulus(p);
 	session = worker_session_describe(false);	/* the notes of each index have its custom settings */
 	w->description = dsm_create(strlen(session) + 1, 0);
 	memcpy(dsm_segment_address(w->description), session, strlen(session) + 1);
@@ -244,8 +229,9 @@ announce_session(const Mind *m)
 
 	if (segment == NULL)
 		return;
-	run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, shards, session, state, message) VALUES (0, '', '', 0, $1, 'settings', $2)",
-		2, (Oid[]) {TEXTOID, TEXTOID}, (Datum[]) {CStringGetTextDatum(m->mine.session), CStringGetTextDatum(dsm_segment_address(segment))}, SPI_OK_INSERT);
+	run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, shards, session, state, message) VALUES (0, '', '', $3, $1, 'settings', $2)",
+		3, (Oid[]) {TEXTOID, TEXTOID, INT4OID},
+		(Datum[]) {CStringGetTextDatum(m->mine.session), CStringGetTextDatum(dsm_segment_address(segment)), Int32GetDatum(m->mine.modulus)}, SPI_OK_INSERT);
 	dsm_detach(segment);
 }
 
@@ -275,13 +261,14 @@ mind_rows(void *arg)
 	Datum		values[] = {Int32GetDatum(nodedb_shared->self), CStringGetTextDatum(m->mine.session), CStringGetTextDatum(m->mine.schema),
 		CStringGetTextDatum(m->mine.table), CStringGetTextDatum(m->mine.column), Int32GetDatum(m->mine.n_shards)};
 
-	run("DELETE FROM nodedb.shard_builds WHERE split_part(session, '.', 1)::int = $1 AND session <> $2", 2, types, values, SPI_OK_DELETE);
+	run("DELETE FROM nodedb.shard_builds WHERE split_part(session, '.', 1)::int = $1 AND session <> $2 AND node_id >= 0", 2, types, values, SPI_OK_DELETE);
 	if (m->mine.session[0] != '\0')
 		run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, column_name, shards, session, state) SELECT node_id, $3, $4, nullif($5, ''), $6, $2, 'waiting' FROM nodedb.nodes"
-			" WHERE NOT EXISTS (SELECT FROM nodedb.shard_builds)", 6, types, values, SPI_OK_INSERT);
+			" WHERE NOT EXISTS (SELECT FROM nodedb.shard_builds WHERE node_id >= 0)", 6, types, values, SPI_OK_INSERT);
 	if (m->mine.session[0] != '\0' && SPI_processed > 0 && cluster_runs_0_7())
 		announce_session(m);
-	run("SELECT b.session, b.schema, b.table_name, coalesce(b.column_name, ''), b.shards, b.state, coalesce(n.connected, false) FROM nodedb.shard_builds b"
+	run("SELECT b.session, b.schema, b.table_name, coalesce(b.column_name, ''), b.shards, b.state, coalesce(n.connected, false),"
+		" coalesce((SELECT shards FROM nodedb.shard_builds WHERE node_id = 0), b.shards) FROM nodedb.shard_builds b"
 		" LEFT JOIN nodedb.nodes n ON n.node_id = split_part(b.session, '.', 1)::int WHERE b.node_id = $1", 1, types, values, SPI_OK_SELECT);
 	if (SPI_processed > 0)
 	{
@@ -292,6 +279,7 @@ mind_rows(void *arg)
 		strlcpy(m->job.table, text_at(3), NAMEDATALEN);
 		strlcpy(m->job.column, text_at(4), sizeof(m->job.column));
 		m->job.n_shards = atoi(text_at(5));
+		m->job.modulus = atoi(text_at(8));
 	}
 	m->leftovers = ddl_shards_have_leftovers();
 }
@@ -328,7 +316,7 @@ publish(void *arg)
 	const ShardsShared *s = arg;
 	Oid			types[] = {INT4OID, TEXTOID, TEXTOID, INT8OID, INT8OID, INT4OID, TEXTOID};
 	Datum		values[] = {Int32GetDatum(nodedb_shared->self), CStringGetTextDatum(s->job.session), CStringGetTextDatum(state_text(s->phase)), Int64GetDatum(s->rows),
-	Int64GetDatum(s->rows_estimated), Int32GetDatum(s->passes), CStringGetTextDatum(s->phase == SHARDS_FAILED ? s->message : "")};
+	Int64GetDatum(s->rows_estimated), Int32GetDatum(s->passes), CStringGetTextDatum(s->phase == SHARDS_FAILED || s->phase == SHARDS_READY ? s->message : "")};
 
 	run("UPDATE nodedb.shard_builds SET state = $3, rows_copied = $4, rows_estimated = $5, passes = $6, message = nullif($7, '') WHERE node_id = $1 AND session = $2"
 		" AND (state, rows_copied, rows_estimated, passes, message) IS DISTINCT FROM ($3, $4, $5, $6, nullif($7, ''))", 7, types, values, SPI_OK_UPDATE);
@@ -393,7 +381,7 @@ forget_owner(void *arg)
 	Oid			types[] = {TEXTOID};
 	Datum		values[] = {CStringGetTextDatum(((Mind *) arg)->job.session)};
 
-	run("DELETE FROM nodedb.shard_builds WHERE session = $1", 1, types, values, SPI_OK_DELETE);
+	run("DELETE FROM nodedb.shard_builds WHERE session = $1 AND node_id >= 0", 1, types, values, SPI_OK_DELETE);
 }
 
 static void
@@ -405,7 +393,7 @@ mind_owner(Mind *m)
 	if (!m->owner_is_gone || strcmp(session, m->job.session) != 0)
 		seen = GetCurrentTimestamp();
 	strlcpy(session, m->job.session, NAMEDATALEN);
-	if (m->job.session[0] != '\0' && TimestampDifferenceExceeds(seen, GetCurrentTimestamp(), OWNER_GONE_MS))
+	if (m->job.session[0] != '\0' && TimestampDifferenceExceeds(seen, GetCurrentTimestamp(), SHARDS_OWNER_GONE_MS))
 		session_internal(forget_owner, m);
 }
 

@@ -14,6 +14,7 @@
 #include "access/xact.h"
 #include "capture/readset.h"
 #include "state/member/damage.h"
+#include "state/replica/resharded.h"
 #include "ddl/trust_checks.h"
 #include "state/applier/index_aside.h"
 #include "replication/logicalworker.h"
@@ -26,6 +27,7 @@ TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, str
 {
 	if (!(flags & SO_TYPE_ANALYZE))
 		damage_check_access(rel);
+	resharded_check(RelationGetRelid(rel), snapshot);
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
 		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
 		readset_relation(rel);

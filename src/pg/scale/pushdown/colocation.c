@@ -28,19 +28,27 @@ typedef struct ShardTable
 
 /* ---- shards ---- */
 
-static bool matches_others(Colocation *colocation, PartitionKey key, int modulus, int remainder,
-						   NdGroupId group)
+static bool matches_others(Colocation *colocation, PartitionKey key, int greatest, int modulus,
+						   int remainder, NdGroupId group)
 {
 	if (colocation->modulus == 0)
 	{
-		colocation->modulus = modulus;
+		colocation->modulus = greatest;
+		colocation->moduli = palloc0(greatest * sizeof(int));
 		colocation->operator_family = key->partopfamily[0];
 		colocation->collation = key->partcollation[0];
-		colocation->groups = palloc0(modulus * sizeof(NdGroupId));
+		colocation->groups = palloc0(greatest * sizeof(NdGroupId));
 	}
-	if (modulus != colocation->modulus || key->partopfamily[0] != colocation->operator_family ||
+	if (greatest != colocation->modulus || key->partopfamily[0] != colocation->operator_family ||
 		key->partcollation[0] != colocation->collation)
 		return false;
+	/* Two shards must have the same hash values, or none in common. */
+	for (int i = remainder; i < greatest; i += modulus)
+	{
+		if (colocation->moduli[i] != 0 && colocation->moduli[i] != modulus)
+			return false;
+		colocation->moduli[i] = modulus;
+	}
 	if (colocation->groups[remainder] == 0)
 		colocation->groups[remainder] = group;
 	return colocation->groups[remainder] == group;
@@ -60,8 +68,8 @@ static ShardTable describe_partition(Colocation *colocation, Relation rel, Relat
 		at == partitions->nparts)
 		return table;
 	table.remainder = DatumGetInt32(partitions->boundinfo->datums[at][1]);
-	if (matches_others(colocation, key, DatumGetInt32(partitions->boundinfo->datums[at][0]),
-					   table.remainder, group))
+	if (matches_others(colocation, key, partitions->boundinfo->nindexes,
+					   DatumGetInt32(partitions->boundinfo->datums[at][0]), table.remainder, group))
 		table.key = get_attnum(RelationGetRelid(rel),
 							   get_attname(RelationGetRelid(parent), key->partattrs[0], false));
 	return table;

@@ -14,7 +14,8 @@
 typedef struct Colocation
 {
 	const List *range_table;
-	int modulus;
+	int modulus; /* the greatest one */
+	int *moduli; /* for each of its remainders: the modulus of the shard that has it, or 0 */
 	Oid operator_family;
 	Oid collation;
 	NdGroupId *groups;		   /* by remainder */

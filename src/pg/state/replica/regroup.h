@@ -6,7 +6,7 @@
 
 #include "nodedb.h"
 
-/* At the origin: the table that the current command gives to another group without its rows. */
+/* At the origin: the table that the current command places or shards without shipping its rows. */
 extern Oid regroup_table;
 
 /*

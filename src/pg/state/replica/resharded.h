@@ -1,0 +1,21 @@
+/*
+ * resharded.h: refuses snapshots that are older than a table's shards, and would find them empty.
+ */
+#ifndef NODEDB_RESHARDED_H
+#define NODEDB_RESHARDED_H
+
+#include "hooks.h"
+
+#include "utils/snapshot.h"
+
+extern Size resharded_shmem_size(void);
+extern void resharded_shmem_init(void *at, bool found);
+
+/* The current transaction gives a table new shards, or merges them. */
+extern void resharded_note(void);
+/* Raise 40001 if the snapshot cannot see the rows of the locked table. The snapshot may be NULL. */
+extern void resharded_check(Oid relid, Snapshot snapshot);
+/* The same for all tables of a plan, because an index scan may never reach its table. */
+extern ExecutorHook resharded_executor_start;
+
+#endif

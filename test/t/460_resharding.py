@@ -1,0 +1,260 @@
+#!/usr/bin/env python3
+"""Colocated tables are resharded in place while all nodes write, and the work survives crashes.
+
+Each node lacks one of the groups 2 to 4. Results are compared with a database that nodedb does not
+replicate.
+"""
+from harness import equal, fails, fixture, long_test, main, setup, test
+import replicas
+from cluster import poll
+from lock_sessions import Load
+from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
+import untidy
+
+setup(nodes=3, factor=2, init_options="data_groups => 4",
+      conf=["nodedb.shard_online_size = 0", "nodedb.commit_timeout = 20s",
+            "nodedb.auto_rebalance = off"])
+
+SCHEMA = """
+    CREATE TABLE account (tenant int PRIMARY KEY, n int);
+    CREATE TABLE entry (id bigserial, owner int REFERENCES account ON DELETE CASCADE, note text,
+                        PRIMARY KEY (owner, id));
+    CREATE VIEW balance AS SELECT tenant, n, count(id) FROM account
+        LEFT JOIN entry ON owner = tenant GROUP BY tenant;
+    INSERT INTO account SELECT g, 100 FROM generate_series(1, 60) g;
+    INSERT INTO entry SELECT -g, 1 + g % 60, repeat(md5(g::text), 9) FROM generate_series(1, 6000) g
+"""
+# It changes old pages too, and keeps account.n equal to the number of entries.
+WRITE = """DO $$DECLARE t int := 1 + floor(random() * 60); BEGIN
+    UPDATE account SET n = n + 1 WHERE tenant = t;
+    UPDATE entry SET note = note WHERE owner = t AND id = -(t + 59);
+    INSERT INTO entry (owner) VALUES (t); END$$"""
+QUERIES = ("SELECT tenant, n - count FROM balance ORDER BY 1",
+           "SELECT tenant, count(*), max(note) FROM account JOIN entry ON owner = tenant"
+           " WHERE id < 0 GROUP BY 1 ORDER BY 1",
+           "SELECT g, (SELECT min(id) FROM entry WHERE owner = g) FROM generate_series(1, 60) g")
+
+
+def count_shards(c, *tables):
+    return [int(c.value(c.running()[0], "SELECT count(*) FROM pg_inherits"
+                        " WHERE inhparent = $1::regclass", table)) for table in tables]
+
+
+def groups_of_rows(c, table, column):
+    return c.execute(1, "SELECT DISTINCT %s, nodedb.table_group(tableoid) FROM %s ORDER BY 1"
+                     % (column, table))
+
+
+def locked_copies(c):
+    return [c.log(i).count("was copied under its lock") for i in c]
+
+
+def await_end(c):
+    for i in c.running():
+        poll("the end of the plan", lambda: local(
+            c, i, "SELECT count(*) FROM nodedb.shard_builds") == "0", 3 * SECONDS)
+
+
+def check_rows(c):
+    for query in QUERIES:
+        wanted = c.execute(1, query, database=untidy.DATABASE)
+        for node in c:
+            equal(c.execute(node, query), wanted, "%s on node %d" % (query, node))
+    equal(groups_of_rows(c, "account", "tenant"), groups_of_rows(c, "entry", "owner"))
+    replicas.check_stored(c)
+
+
+def next_count(c):
+    return 6 if count_shards(c, "account") == [3] else 3
+
+
+@fixture
+def colocated_tables(c):
+    replicas.wait_settled(c)
+    c.execute(1, SCHEMA, database=untidy.DATABASE)
+    make(c, SCHEMA, "SELECT nodedb.create_distributed_table('account', 'tenant', 3)",
+         "SELECT nodedb.create_distributed_table('entry', 'owner', colocate_with => 'account')")
+
+
+@test
+def shards_split_and_merge_while_all_nodes_write(c):
+    groups, copies = groups_of_rows(c, "account", "tenant"), locked_copies(c)
+    rows = int(c.value(1, "SELECT count(*) FROM entry"))
+    for node, count in ((2, 7), (3, 4)):
+        with Load(c, list(c), WRITE) as load:
+            load.advance()
+            c.execute(node, "SELECT nodedb.change_shard_count('account', $1)", count)
+            load.advance()
+        rows += sum(load.commits)
+        equal(count_shards(c, "account", "entry"), [count] * 2)
+        equal(int(c.value(1, "SELECT count(*) FROM entry")), rows)
+        check_rows(c)
+    equal(groups_of_rows(c, "account", "tenant"), groups)
+    equal(locked_copies(c), copies)
+    fails("23503", c.execute, 1, "INSERT INTO entry (owner) VALUES (0)")
+    fails("23503", c.execute, 2, "UPDATE account SET tenant = 0 WHERE tenant = 1")
+    same_schema(c)
+
+
+@test
+def older_snapshots_get_a_serialization_failure(c):
+    make(c, "CREATE TABLE old (id bigint PRIMARY KEY); INSERT INTO old VALUES (1), (2), (3)")
+    for row, call in enumerate(("create_distributed_table('old', 'id', 1)",
+                                "change_shard_count('old', 2)", "undistribute_table('old')"), 1):
+        readers = [c.connect(node) for node in c]
+        for reader in readers:
+            reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM account;"
+                           " SET LOCAL enable_seqscan = off; SAVEPOINT s")
+        c.execute(1, "DELETE FROM old WHERE id = $1", row)
+        make(c, "SELECT nodedb." + call)
+        for reader in readers:
+            with reader:
+                for sql in ("SELECT FROM old WHERE id = %d" % row, "DELETE FROM old",
+                            "COPY %s TO '/dev/null'" % ("old" if row == 3 else "old_0")):
+                    fails("40001", reader.execute, sql)
+                    reader.execute("ROLLBACK TO s")
+                equal(reader.value("SELECT count(*) FROM account"), "60")
+
+
+@test
+def rows_change_their_group_only_in_a_transaction_block(c):
+    fails("0A000", c.execute, 1, "SELECT nodedb.change_shard_count('account', 2)")
+    with c.connect(1) as session:
+        session.execute("BEGIN; SELECT nodedb.change_shard_count('account', 2)")
+        equal(session.value("SELECT count(DISTINCT tableoid) FROM entry"), "2")
+        session.execute("ROLLBACK")
+
+
+@test
+def the_plan_resumes_after_a_crash(c):
+    count = next_count(c)
+    with Session(c, 1, "SET nodedb.stop_at = 'shards-step'") as session:
+        session.start("SELECT nodedb.change_shard_count('account', %d)" % count)
+        stopped(c, 1, "shards-step", session.pid)
+        equal(c.execute(2, "SELECT table_name FROM nodedb.shard_builds WHERE state = 'queued'"),
+              [("account",)])
+        check_rows(c)
+        c.kill(1)
+        session.end()
+    c.start(1)
+    c.wait_ready()
+    await_end(c)
+    equal(count_shards(c, "account", "entry"), [count] * 2)
+    check_rows(c)
+
+
+@long_test
+def the_switch_waits_for_a_long_reader_without_blocking_writers(c):
+    with c.connect(2) as reader, Session(c, 1) as session, Load(c, [1, 3], WRITE) as load:
+        reader.execute("BEGIN; SELECT count(*) FROM balance; SELECT pg_sleep(0.5)")
+        session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
+        poll("the report of the reader", lambda: c.value(
+            1, "SELECT bool_and(state = 'ready') AND count(message) > 0"
+            " FROM nodedb.shard_builds WHERE node_id > 0") == "t", SECONDS)
+        load.advance(10)
+        reader.execute("COMMIT")
+        equal(session.end(2 * SECONDS), "ok")
+    check_rows(c)
+
+
+@long_test
+def a_canceled_call_stops_and_can_be_repeated(c):
+    before = count_shards(c, "account")
+    with Session(c, 1, "SET nodedb.stop_at = 'shards-step'") as session:
+        session.start("SELECT nodedb.change_shard_count('account', 5)")
+        stopped(c, 1, "shards-step", session.pid)
+        c.execute(1, "SELECT pg_cancel_backend($1)", session.pid)
+        equal(session.end(), "57014")
+    await_end(c)
+    equal(count_shards(c, "account", "entry"), before + [5])
+    with c.connect(2) as session:
+        session.execute("SET nodedb.shard_online_size = '1GB'")
+        session.execute("DO $$BEGIN PERFORM nodedb.change_shard_count('account', 5);"
+                        " ASSERT (SELECT count(*) FROM account) = 60; END$$")
+    check_rows(c)
+
+
+@long_test
+def a_replica_moves_during_the_copy(c):
+    source, target = replicas.holders(c, 2)[0], replicas.node_without(c, 2)
+    third, copies = replicas.holders(c, 2)[1], locked_copies(c)
+    stop_applier(c, third, "shards-copied")
+    with Session(c, target) as session:
+        session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
+        stopped(c, third, "shards-copied")
+        replicas.move(c, 2, source, target)
+        stop_applier(c, third, "")
+        release(c, third, "shards-copied")
+        equal(session.end(2 * SECONDS), "ok")
+    check_rows(c)
+    equal(locked_copies(c), copies)
+    replicas.move(c, 2, target, source)
+
+
+@long_test
+def small_tables_are_spread_and_keep_their_owners_rights(c):
+    make(c, "CREATE ROLE tenant_owner")
+    for table in ("one", "two", "alien"):
+        make(c, "CREATE TABLE {0} (k text PRIMARY KEY); ALTER TABLE {0} OWNER TO {1};"
+             " SELECT nodedb.create_distributed_table('{0}', 'k', 2)"
+             .format(table, "CURRENT_USER" if table == "alien" else "tenant_owner"))
+    with c.connect(1) as session, Load(c, list(c), "INSERT INTO two VALUES (random())") as load:
+        session.execute("SET nodedb.shard_online_size = '1GB'; SET ROLE tenant_owner")
+        load.advance()
+        session.execute("SELECT nodedb.change_shard_count('one', 3)")
+        equal(sum('"alien"' in notice for notice in session.notices), 1)
+        session.execute("SELECT nodedb.change_shard_count('one', 6, colocated => false)")
+    equal(count_shards(c, "one", "two", "alien"), [6, 3, 2])
+    equal(c.value(2, "SELECT nodedb.table_group('two_2')"), "4")
+    equal(int(c.value(3, "SELECT count(*) FROM two")), sum(load.commits))
+
+
+@long_test
+def time_partitions_are_sharded_online_and_resumed(c):
+    partition = ("CREATE TABLE log_m{0} PARTITION OF log FOR VALUES IN ({0});"
+                 " INSERT INTO log SELECT g, {0} FROM generate_series(1, 60) g")
+    make(c, "CREATE TABLE log (tenant int REFERENCES account, month int) PARTITION BY LIST (month)",
+         partition.format(1), partition.format(2))
+    copies = locked_copies(c)
+    with Session(c, 1, "SET nodedb.stop_at = 'shards-step'") as session:
+        session.start("SELECT nodedb.create_distributed_table('log', 'tenant',"
+                      " colocate_with => 'account')")
+        stopped(c, 1, "shards-step", session.pid)
+        c.execute(1, "CHECKPOINT")
+        c.kill(1)
+        session.end()
+    c.start(1)
+    c.wait_ready()
+    await_end(c)
+    with Load(c, list(c), "INSERT INTO log VALUES (1 + floor(random() * 60), 2)") as load:
+        c.execute(2, "SELECT nodedb.change_shard_count('log', 4)")
+    equal(locked_copies(c), copies)
+    make(c, partition.format(3))
+    equal(count_shards(c, "account", "log_m1", "log_m2", "log_m3"), [4] * 4)
+    equal(groups_of_rows(c, "log", "tenant"), groups_of_rows(c, "account", "tenant"))
+    equal(int(c.value(3, "SELECT count(*) FROM log JOIN account USING (tenant)")),
+          180 + sum(load.commits))
+    make(c, "DROP TABLE log")
+
+
+@long_test
+def another_node_finishes_the_plan_of_a_lost_one(c):
+    """The lost node later splits its own rows when it replays the changes."""
+    replicas.set_factor(c, 3)
+    stop_applier(c, 2, "shards-copied")
+    with Session(c, 1) as session:
+        session.start("SELECT nodedb.change_shard_count('account', 8)")
+        stopped(c, 2, "shards-copied")
+        c.kill(1)
+        session.end()
+    stop_applier(c, 2, "")
+    release(c, 2, "shards-copied")
+    await_end(c)
+    equal(count_shards(c, "account", "entry"), [8] * 2)
+    c.start(1)
+    c.wait_ready()
+    check_rows(c)
+    replicas.set_factor(c, 2)
+
+
+main()
