@@ -28,7 +28,6 @@ SELECT nodedb.place_table('here', 1);
 SELECT nodedb.change_shard_count('tenant', 2);
 SELECT nodedb.undistribute_table('tenant');
 SELECT nodedb.create_distributed_table('tenant', 'missing');
-SELECT nodedb.create_distributed_table('tenant', 'name');
 SELECT nodedb.create_distributed_table('tenant', 'id', 0);
 SELECT nodedb.create_distributed_table('tenant', 'id', 2);
 SELECT nodedb.create_distributed_table('invoice', 'tenant', colocate_with => 'tenant');

@@ -13,7 +13,9 @@
  */
 #include "hooks.h"
 
+#include "ddl/global_index.h"
 #include "ddl/shard_errors.h"
+#include "scale/keys/keys.h"
 #include "scale/remote/write_queue.h"
 #include "scale/tenant/tenant.h"
 #include "shards/as_table.h"
@@ -101,6 +103,8 @@ static UtilityHook *const inner_utility_rows[] = {
 	transaction_limits_utility, /* protects the limits that an administrator has stored */
 	maintenance_locks_utility,	/* locks each table that the command rebuilds on all nodes */
 	settings_utility,			/* makes ALTER SYSTEM reach all nodes */
+	claims_utility,				/* checks global keys after COPY and SET CONSTRAINTS */
+	global_index_utility,		/* allows a unique index without the distribution column */
 	earlier_utility,
 };
 
@@ -112,6 +116,10 @@ static ExecutorRow outer_executor_rows[] = {
 	{NULL, shard_errors_executor, shard_errors_executor},
 	/* Runs the whole statement again, so it must enclose everything that a session runs. */
 	{retry_executor_start, retry_executor_run, retry_executor_finish, retry_executor_end},
+	/* Shows the partition keys that a surrounding command has hidden. */
+	{global_index_executor, global_index_executor, global_index_executor},
+	/* Lets the next row search the shards for a global key, under the query's snapshot. */
+	{key_lookup_executor_start},
 	/* Replaces a template with the plan for the tenant's shard, which all later rows must see. */
 	{tenant_executor_start, tenant_executor_run, NULL, tenant_executor_end},
 	/* Tells the catalog writes of queries from those of commands. */
@@ -153,10 +161,15 @@ static ExecutorRow inner_executor_rows[] = {
 	{insert_batch_executor_start, insert_batch_executor_run},
 	/* Lets an INSERT into a sharded table return xmin and xmax. */
 	{shard_statements_executor_start},
+	/* Checks the statement's new values of global keys in all shards. */
+	{NULL, claims_executor_run, claims_executor_run},
+	/* Lets ON CONFLICT find a row in another shard. It gets the input after a batch has read it. */
+	{NULL, arbiters_executor_run},
 	{earlier_executor, earlier_executor, earlier_executor, earlier_executor},
 };
 
 static PlannerHook *const inner_planner_rows[] = {
+	global_index_plan,		/* shows the partition keys that a command has hidden */
 	shard_statements_plan,	/* hides shards from listings, and includes them despite ONLY */
 	tenant_plan,			/* plans one shard, and runs the rest again for each other one */
 	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
@@ -206,8 +219,9 @@ static ObjectAccessHook *const outer_object_access_rows[] = {
 };
 
 static ObjectAccessHook *const inner_object_access_rows[] = {
-	rights_object_access,	 /* refuses user code that would run with nodedb's privileges */
-	type_oids_object_access, /* ends binary upgrade mode before any other code sees it */
+	global_index_object_access, /* shows the partition keys that were hidden for a new index */
+	rights_object_access,		/* refuses user code that would run with nodedb's privileges */
+	type_oids_object_access,	/* ends binary upgrade mode before any other code sees it */
 	earlier_object_access,
 	function_calls_object_access,	 /* notes which function an expression is looking up */
 	index_notes_object_access,		 /* notes mutable functions during an index build */

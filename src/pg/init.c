@@ -58,6 +58,7 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "state/commit/transaction_limits.h"
+#include "scale/keys/keys.h"
 #include "scale/pushdown/pushdown.h"
 #include "scale/remote/link_port.h"
 #include "scale/remote/read_spread.h"
@@ -171,6 +172,7 @@ _PG_init(void)
 	catalog_guard_init();
 	ddl_shards_init();
 	definitions_init();
+	key_lookup_init();
 	named_objects_init();
 	position_init();
 	pushdown_init();

@@ -17,6 +17,8 @@
  */
 #include "transaction_end.h"
 
+#include "scale/keys/keys.h"
+
 static void at_xact(XactEvent event, void *arg)
 {
 	/* These are first, because they run other transactions when a worker starts (jobs/standby.c). */
@@ -32,6 +34,7 @@ static void at_xact(XactEvent event, void *arg)
 
 	/* Capturing rows runs the code of types and indexes, which may choose stand-in OIDs. */
 	direct_heap_at_xact(event);		   /* captures changes that bypassed the access method */
+	claims_at_xact(event);			   /* has the new values of global keys certified */
 	value_tokens_check_at_xact(event); /* refuses stand-in OIDs that have become ambiguous */
 
 	/* A process is at most one kind of applier. Each moves the turnstile after its commit. */
@@ -82,6 +85,7 @@ static void at_subxact(SubXactEvent event, SubTransactionId mine, SubTransaction
 {
 	value_names_at_subxact(event, mine);		/* names of objects in written values */
 	direct_heap_at_subxact(event);				/* counts of captured rows */
+	claims_at_subxact(event, mine);				/* new values of global keys */
 	largeobject_at_subxact(event);				/* counts of captured large object rows */
 	role_relay_at_subxact(event, mine, parent); /* commands on roles */
 	gather_at_subxact(event, mine);				/* gathered tables */

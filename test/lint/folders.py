@@ -16,6 +16,7 @@ import postgres
 
 BASE = ""
 TENANT = "scale/tenant"
+KEYS = "scale/keys"
 REMOTE, PUSHDOWN, BRANCH, MOVES = ("scale/" + name for name in ("remote", "pushdown", "branch",
                                                                 "moves"))
 COPY, COMPARE, REPAIR, ADOPTION = ("operate/" + name for name in ("copy", "compare", "repair",
@@ -30,6 +31,7 @@ MAY_USE = {
     PUSHDOWN: {TENANT, REMOTE, "capture"},
     "locks": {REMOTE, "capture"},
     "session": {"locks", "capture", REMOTE, TENANT},
+    KEYS: {"session", "locks", "capture", REMOTE, TENANT},
     "retry": {"session", "locks", "capture", REMOTE},
     "largeobject": {"session", "capture"},
     "sequence": {"session", "locks", "capture"},
@@ -45,11 +47,11 @@ MAY_USE = {
     "arrays": set(),
     "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", REMOTE},
     "jobs": {"ddl", "session", "capture"},
-    "tableam": {"ddl", "session", "locks", "capture", REMOTE},
+    "tableam": {KEYS, "ddl", "session", "locks", "capture", REMOTE},
     "apply": {REMOTE, COMPARE, "ddl", "largeobject", "sequence", "session", "locks", "capture",
               SETTINGS, "jobs"},
     MOVES: {"apply", "ddl", "session", REMOTE, "capture"},
-    BRANCH: {PUSHDOWN, MOVES, "apply", "ddl", "session", "locks", REMOTE, "capture"},
+    BRANCH: {KEYS, PUSHDOWN, MOVES, "apply", "ddl", "session", "locks", REMOTE, "capture"},
     REPAIR: {"apply", COMPARE, "tableam"},
     "operate/backup": {"session"},
     COPY: set(),

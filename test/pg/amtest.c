@@ -32,6 +32,7 @@
 #include "largeobject/largeobject.h"
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
+#include "scale/keys/keys.h"
 #include "sequence/sequence.h"
 #include "session/local_writers.h"
 #include "session/read.h"
@@ -318,6 +319,14 @@ void read_before_index_scan(Relation rel)
 }
 
 void on_conflict_watch_indexes(Relation rel)
+{
+}
+
+void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
+{
+}
+
+void arbiters_before_insert(Relation rel, CommandId command)
 {
 }
 

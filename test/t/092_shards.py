@@ -328,7 +328,7 @@ def statements_find_their_shards(c):
 
 @test
 def what_partitions_cannot_keep_is_refused(c):
-	make(c, "CREATE TYPE mood AS ENUM ('good', 'bad')", "CREATE TABLE no (id int PRIMARY KEY, n int UNIQUE, m mood, j json, g int GENERATED ALWAYS AS (id * 2) STORED, p point)",
+	make(c, "CREATE TYPE mood AS ENUM ('good', 'bad')", "CREATE TABLE no (id int PRIMARY KEY, n money UNIQUE, m mood, j json, g int GENERATED ALWAYS AS (id * 2) STORED, p point)",
 		 "INSERT INTO no SELECT g, g FROM generate_series(1, 100) g", "CREATE TABLE free (id int, m mood, j json, g int GENERATED ALWAYS AS (id * 2) STORED, a mood[])",
 		 "CREATE TABLE mother (id int)", "CREATE TABLE daughter () INHERITS (mother)", "CREATE TABLE ranged (id int) PARTITION BY RANGE (id)",
 		 "CREATE TABLE ranged_1 PARTITION OF ranged FOR VALUES FROM (0) TO (10)", "CREATE TABLE taken (id int)", "CREATE TABLE taken_1 (id int)",
@@ -345,7 +345,6 @@ def what_partitions_cannot_keep_is_refused(c):
 			raise AssertionError("%r says not %r" % (str(error), what))
 
 	refused("0A000", "'no', 'id'", "no_n_key")
-	refused("0A000", "'no', 'n'", "no_pkey")
 	refused("0A000", "'free', 'a'", "differs from node to node")
 	refused("0A000", "'free', 'j'", "has no hash")
 	refused("0A000", "'free', 'g'", "generated")

@@ -136,7 +136,7 @@ def every_type_of_dimension(c):
 @needs(tiles_are_whole_and_in_order)
 @test
 def wrong_input_is_told(c):
-    make(c, "CREATE TABLE cells (x int, y int, t timestamptz, d date, name text, v int UNIQUE)",
+    make(c, "CREATE TABLE cells (x int, y int, t timestamptz, d date, name text, v bit UNIQUE)",
          "CREATE TABLE free (x int, y int, t timestamptz, name text, j json)",
          "CREATE VIEW seen AS SELECT * FROM free", "CREATE TABLE plain (x int, y int) USING heap")
     before = c.value(1, "SELECT count(*) FROM pg_class")

@@ -221,7 +221,6 @@ def sharded_tables_are_indexed_concurrently(c):
             WHERE indrelid = 's'::regclass ORDER BY 1
         DROP INDEX CONCURRENTLY s_abs_idx
     """, with_messages=False)
-    fails("0A000", c.execute, 2, "CREATE UNIQUE INDEX CONCURRENTLY ON s (id)")
     same_rows(c, "s")
     for node in c.running():
         equal(c.execute(node, "SELECT count(*), bool_and(indisunique AND indisvalid) FROM pg_index"

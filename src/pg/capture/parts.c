@@ -11,6 +11,7 @@
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "shmem.h"
+#include "global_keys.h"
 #include "readset.h"
 #include "value_names.h"
 #include "writeset_internal.h"
@@ -43,6 +44,36 @@ void parts_include_groups(const Bitmapset *groups)
 	included = bms_add_members(included_groups(), groups);
 	included_lxid = pg_lxid(MyProc);
 	MemoryContextSwitchTo(caller);
+}
+
+/* Valid only in the write set with this serial number. */
+static struct
+{
+	uint64		serial;
+	uint64		base;
+	StringInfoData keys;
+}			searches;
+
+void parts_add_search(uint64 hash, uint8 mode, uint64 base)
+{
+	EntryKey	key = {.hash = hash, .mode = mode};
+
+	if (searches.serial != writeset_serial())
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+
+		initStringInfo(&searches.keys);
+		searches.serial = writeset_serial();
+		searches.base = base;
+		MemoryContextSwitchTo(caller);
+	}
+	searches.base = Min(searches.base, base);
+	appendBinaryStringInfo(&searches.keys, (const char *) &key, sizeof(key));
+}
+
+uint64 parts_search_base(void)
+{
+	return searches.serial == writeset_serial() ? searches.base : PG_UINT64_MAX;
 }
 
 uint32 parts_groups(void)
@@ -153,6 +184,28 @@ static EntryKey *key_array(uint32 n)
 	return MemoryContextAllocHuge(CurrentMemoryContext, Max(n, 1) * sizeof(EntryKey));
 }
 
+static EntryKey *all_reads(uint32 *n, NdGroupId **groups)
+{
+	uint32		n_read;
+	NdGroupId  *read_groups;
+	EntryKey   *read = readset_keys(&n_read, &read_groups);
+	EntryKey   *keys;
+
+	*n = n_read;
+	*groups = read_groups;
+	if (searches.serial != writeset_serial())
+		return read;
+	*n += searches.keys.len / sizeof(EntryKey);
+	*groups = palloc(*n * sizeof(NdGroupId));
+	keys = key_array(*n);
+	for (uint32 i = 0; i < *n; i++)
+	{
+		keys[i] = i < n_read ? read[i] : ((EntryKey *) searches.keys.data)[i - n_read];
+		(*groups)[i] = i < n_read ? read_groups[i] : PLACEMENT_DEFAULT;
+	}
+	return keys;
+}
+
 static TxnPart *one_part(EntryKey *reads, uint32 n_reads)
 {
 	TxnPart    *part = palloc0(sizeof(TxnPart));
@@ -171,7 +224,7 @@ TxnPart *parts_make(uint32 *n_parts)
 	Groups		g = {.n = parts_groups()};
 	uint32		n_reads;
 	NdGroupId  *read_groups;
-	EntryKey   *reads = readset_keys(&n_reads, &read_groups);
+	EntryKey   *reads = all_reads(&n_reads, &read_groups);
 	TxnPart    *parts;
 	uint32		n = 0;
 

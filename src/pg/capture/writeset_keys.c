@@ -23,6 +23,7 @@
  */
 #include "writeset_internal.h"
 
+#include "global_keys.h"
 #include "old_values.h"
 #include "range_keys.h"
 
@@ -92,6 +93,25 @@ static bool evaluate(KeyIndex *key, TupleDesc desc, Datum *row_values, bool *row
 	if (info->ii_PredicateState != NULL && !ExecQual(info->ii_PredicateState, context))
 		return false;
 	FormIndexDatum(info, slot, estate, values, nulls);
+	return true;
+}
+
+bool keys_index_values(Relation rel, KeyIndex *key, TupleTableSlot *row, Datum *values, bool *nulls)
+{
+	slot_getallattrs(row);
+	if (key->evaluated)
+	{
+		ResetPerTupleExprContext(evaluator_state());
+		if (!evaluate(key, RelationGetDescr(rel), row->tts_values, row->tts_isnull, values, nulls))
+			return false;
+	}
+	for (int i = 0; i < key->n_columns; i++)
+	{
+		if (!key->evaluated)
+			values[i] = slot_getattr(row, key->columns[i].attnum, &nulls[i]);
+		if (nulls[i] && !key->nulls_not_distinct)
+			return false;
+	}
 	return true;
 }
 

@@ -9,6 +9,7 @@
  * 3. A renamed table or schema has a new hash and is announced again in the body.
  */
 #include "writeset_internal.h"
+#include "global_keys.h"
 #include "placement.h"
 #include "range_keys.h"
 
@@ -281,6 +282,11 @@ static KeyIndex *key_index_create(Relation rel, Relation index, uint64 relation_
 	key->atts = bms_copy(atts);
 	MemoryContextSwitchTo(before);
 	return key;
+}
+
+KeyIndex *relation_key_index(Relation rel, Relation index, uint64 seed, MemoryContext cx)
+{
+	return key_index_create(rel, index, seed, true, cx);
 }
 
 static int place_of(const RelationInfo *info, AttrNumber attnum)

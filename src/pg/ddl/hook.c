@@ -27,6 +27,7 @@
 #include "folding.h"
 #include "foreign_data.h"
 #include "gather.h"
+#include "global_index.h"
 #include "grant_locks.h"
 #include "index_digest.h"
 #include "index_early.h"
@@ -298,6 +299,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		ddl_rewrite_finish(c);
 	if (OidIsValid(moved))
 		gather_end_move(moved);
+	global_index_validate(c);
 	ddl_matview_rows(c);
 	if (outermost)
 		writeset_command_finished();

@@ -865,7 +865,7 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 		b->parts = list_make1(b);
 		return;
 	}
-	if (b->unique)
+	if (b->unique && !cluster_runs_0_7())
 		sharded_check_unique_index(relid, analyzed);
 	foreach (lc, sharded_shards(relid))
 	{

@@ -12,6 +12,7 @@
 
 #include "events.h"
 #include "holders.h"
+#include "placement.h"
 #include "state/worker/database_workers.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/row_cache.h"
@@ -85,10 +86,25 @@ static struct
 /* The index of a lock that lock_acquire_begin() took under a grant; UINT64_MAX: it has asked. */
 static uint64 begun_index;
 
+static uint64 global_index;
+
 void lock_acquire_forget(void)
 {
 	all_rows = NULL;
 	busy.count = 0;
+	global_index = 0;
+}
+
+uint64 lock_acquire_global_index(void)
+{
+	return global_index;
+}
+
+/* The locks of remote rows get this flag only when they are listed. */
+static void note_global_index(const LockWanted *wanted, uint64 index)
+{
+	if (wanted->spec.flags & LOCKS_REMOTE)
+		global_index = Max(global_index, index);
 }
 
 /* ---- waiting ---- */
@@ -117,7 +133,7 @@ typedef struct LocalHolders
 /* Returns how long the backend may sleep. */
 static long wait_in_queue(const LockWanted *wanted, const LockReply *reply, LocalHolders *local)
 {
-	bool remote = replicas_group_is_remote(wanted->group);
+	bool remote = replicas_group_is_remote(wanted->group) || (wanted->spec.flags & LOCKS_REMOTE);
 
 	lock_waiting_begin((LockWait){.kind = LOCK_WAIT_ROW,
 								  .number = reply->number,
@@ -303,12 +319,15 @@ static uint32 take_and_apply(const LockWanted *wanted)
 	uint64 index;
 	uint32 number = take_lock(wanted, &index);
 
-	if (number == 0 || apply_or_release(wanted->group, index, number))
-		return number;
-	/* Once only: on a node that stays behind, the backend would never keep the lock. */
-	number = take_lock(wanted, &index);
+	if (number != 0 && !apply_or_release(wanted->group, index, number))
+	{
+		/* Once only: on a node that stays behind, the backend would never keep the lock. */
+		number = take_lock(wanted, &index);
+		if (number != 0)
+			wait_watermark(wanted->group, index, nodedb_commit_timeout);
+	}
 	if (number != 0)
-		wait_watermark(wanted->group, index, nodedb_commit_timeout);
+		note_global_index(wanted, index);
 	return number;
 }
 
@@ -401,7 +420,10 @@ static bool acquire_lock(const LockWanted *wanted, uint32 *number)
 	if (of_row && (lock = find_all_rows(&wanted->spec)) != NULL)
 		return acquire_in_bulk(wanted, lock);
 	if (has_too_many())
+	{
+		note_global_index(wanted, nodedb_watermark(PLACEMENT_DEFAULT));
 		return !of_row || acquire_in_bulk(wanted, lock_all_rows(wanted));
+	}
 	*number = take_and_apply(wanted);
 	return *number != 0;
 }
@@ -414,6 +436,18 @@ bool lock_acquire(const LockWanted *wanted, uint32 *number)
 		!replicas_group_is_remote(wanted->group))
 		lock_holders_await_branches(wanted->rel, wanted->tid, wanted->spec.mode);
 	return true;
+}
+
+void lock_acquire_gate(uint64 gate, bool is_exclusive)
+{
+	LockWanted wanted = {.group = PLACEMENT_DEFAULT,
+						 .spec = {.table = gate,
+								  .key = gate,
+								  .mode = is_exclusive ? KEY_ROW_UPDATE : KEY_ROW_SHARE_KEY,
+								  .flags = LOCKS_REMOTE}};
+
+	if (lock_owner_policy() == LOCK_POLICY_WAIT)
+		(void) take_and_apply(&wanted);
 }
 
 uint32 lock_acquire_begin(const LockWanted *wanted)

@@ -32,6 +32,10 @@ extern void lock_acquire_finish(const LockWanted *wanted, uint32 *number);
 extern void lock_acquire_expect_many(void);
 /* Waits for a new lock's index in a local group. If the node lags, it returns false soon. */
 extern bool lock_acquire_await_index(NdGroupId group, uint64 index);
+/* Locks the gate of a table's global keys, however many locks the transaction has (scale/keys). */
+extern void lock_acquire_gate(uint64 gate, bool is_exclusive);
+/* An index of group 1 that covers the earlier holders of its locks on gates and global keys. */
+extern uint64 lock_acquire_global_index(void);
 /* Before the proposal, for nodedb.row_locks = off. Raises 40001 if another node has a lock. */
 extern void lock_acquire_deferred(void);
 /* At the end of the transaction. */

@@ -19,9 +19,11 @@
 #include "exclusion.h"
 #include "waiting.h"
 
+#include "capture/global_keys.h"
 #include "capture/old_values.h"
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
+#include "placement.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/write_queue.h"
@@ -311,9 +313,9 @@ static bool lock_if_current(RowCall *call, ItemPointer tid, LockTupleMode mode)
 
 /* ---- values ---- */
 
-static void lock_value(Relation rel, const RelationEntry *entry, const LockSpec *spec)
+static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 {
-	LockWanted wanted = {.rel = rel, .group = entry->group, .spec = *spec};
+	LockWanted wanted = {.rel = rel, .group = group, .spec = *spec};
 	uint32 number;
 
 	if (provisional.row_requested)
@@ -343,9 +345,33 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 	if (had && has && old.key == new.key && !index->deferrable)
 		return;
 	if (had)
-		lock_value(call->rel, call->entry, &old);
+		lock_value(call->rel, call->entry->group, &old);
 	if (has)
-		lock_value(call->rel, call->entry, &new);
+		lock_value(call->rel, call->entry->group, &new);
+}
+
+/* No heap orders the writers of different shards, so the sessions of one node exclude each other. */
+static void lock_global_value(Relation shard, uint64 table_hash, uint64 value)
+{
+	LockSpec spec = {.table = table_hash, .key = value, .mode = LOCKS_VALUE, .flags = LOCKS_REMOTE};
+
+	lock_value(shard, PLACEMENT_DEFAULT, &spec);
+}
+
+static void lock_global_values(const RowCall *call, const ShardKey *part, TupleTableSlot *next)
+{
+	uint64 value;
+
+	if (call->values != NULL && next != NULL &&
+		!old_values_differ(call->rel, part->index->atts, call->values, call->nulls,
+						   next->tts_values, next->tts_isnull))
+		return;
+	if (call->values != NULL && old_values_hash(call->rel, part->index, call->values, call->nulls,
+												&value) == OLD_VALUE_HASHED)
+		lock_global_value(call->rel, part->key->table_hash, value);
+	if (next != NULL &&
+		keys_unique(call->rel, part->index, next->tts_values, next->tts_isnull, &value))
+		lock_global_value(call->rel, part->key->table_hash, value);
 }
 
 /* `next` is NULL for a deletion. Unless `keys_change`, plain columns keep their values. */
@@ -356,6 +382,8 @@ static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_cha
 	ListCell *cell;
 
 	changing_level = GetCurrentTransactionNestLevel();
+	foreach (cell, global_keys_of_shard(call->rel))
+		lock_global_values(call, lfirst(cell), next);
 	if (info->identity != NULL && (keys_change || info->identity->deferrable))
 		lock_unique_values(call, info->identity, next);
 	for (int i = 0; i < info->n_uniques; i++)
@@ -364,7 +392,7 @@ static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_cha
 	if (info->exclusive)
 		ranges = exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next);
 	foreach (cell, ranges)
-		lock_value(call->rel, call->entry, lfirst(cell));
+		lock_value(call->rel, call->entry->group, lfirst(cell));
 }
 
 void row_locks_before_value_search(Relation rel, uint64 value)
@@ -379,7 +407,18 @@ void row_locks_before_value_search(Relation rel, uint64 value)
 	/* After TM_Updated, ON CONFLICT searches again. Losing the row's lock could starve it. */
 	if (provisional.row.table != entry->hash)
 		release_row();
-	lock_value(rel, entry, &(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
+	lock_value(rel, entry->group,
+			   &(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
+	provisional.searches_value = true;
+}
+
+void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value)
+{
+	if (!needs_locks(shard))
+		return;
+	if (!provisional.searches_value)
+		release_values();
+	lock_global_value(shard, table_hash, value);
 	provisional.searches_value = true;
 }
 

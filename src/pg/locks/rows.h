@@ -25,6 +25,7 @@ extern void row_locks_after(TM_Result result);
 
 /* ON CONFLICT is about to look for this value of a unique index, or has found a row with it. */
 extern void row_locks_before_value_search(Relation rel, uint64 value);
+extern void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value);
 extern void row_locks_value_found(void);
 
 /* If the statement names one row by its key, asks for the row's lock ahead of the read round. */

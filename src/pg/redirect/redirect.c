@@ -11,6 +11,7 @@
 #include "redirect.h"
 
 #include "advisory/advisory.h"
+#include "ddl/global_index.h"
 #include "hooks.h"
 #include "nodedb.h"
 #include "notify/capture.h"
@@ -205,6 +206,7 @@ void redirect_init(void)
 		if (OidIsValid(redirections[i].function))
 			originals[i] = addresses_replace_builtin(redirections[i].function, dispatch_call);
 	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, parents_check_insert);
+	(void) addresses_replace_builtin(F_BTHANDLER, global_index_btree_handler);
 	addresses_replace_symbol((void *) Async_Notify, (void *) notify_send);
 	addresses_replace_symbol((void *) pg_notify, (void *) notify_call);
 }

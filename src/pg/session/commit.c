@@ -52,6 +52,8 @@
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
+#include "capture/global_keys.h"
+#include "placement.h"
 #include "capture/range_keys.h"
 #include "capture/readset.h"
 #include "capture/writeset_internal.h"
@@ -880,14 +882,17 @@ commit_chunk(NdGroupId group, uint32 number, uint64 base, const char *head, Size
 uint64
 commit_read_base(NdGroupId group)
 {
+	uint64		searched = group == PLACEMENT_DEFAULT ? parts_search_base() : PG_UINT64_MAX;
 	uint64		base;
 
+	if (searched != PG_UINT64_MAX && !IsolationIsSerializable())
+		return searched;
 	if (!read_serial_base(group, &base))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot commit changes of a SERIALIZABLE transaction that read replicated tables under an imported snapshot"),
 				 errhint("Use REPEATABLE READ with SET TRANSACTION SNAPSHOT, or READ ONLY.")));
-	return base;
+	return Min(base, searched);
 }
 
 /*

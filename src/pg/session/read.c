@@ -589,6 +589,12 @@ read_before_executor(QueryDesc *query)
 	before_executor(query, false);
 }
 
+void
+read_before_any_plan(QueryDesc *query)
+{
+	before_executor(query, true);
+}
+
 /* ---- functions that read ---- */
 
 void

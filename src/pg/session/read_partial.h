@@ -82,4 +82,7 @@ extern const SnapshotLoan *read_export_find_loan(const ReadView *view, NdGroupId
 /* After SET TRANSACTION SNAPSHOT has succeeded. */
 extern void read_export_import(const char *name);
 
+/* From read.c: give the query a snapshot that serves whichever tables its plan will read. */
+extern void read_before_any_plan(QueryDesc *query);
+
 #endif

@@ -45,7 +45,8 @@
 #include "shmem.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
-#include "capture/writeset_internal.h"
+#include "capture/global_keys.h"
+#include "state/member/cluster_version.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -97,7 +98,7 @@
 #define SHARDS_A_GROUP 4		/* by default: groups that come later get some, too */
 #define SHARDS_DEFAULT_MIN 8
 #define PARTITIONING_LIMITS \
-	"The table is now partitioned, so unique indexes must include %s, which cannot be dropped or given another type. " \
+	"The table is now partitioned, so %s cannot be dropped or given another type. " \
 	"See docs/differences.md, \"Sharded tables\"."
 
 PG_FUNCTION_INFO_V1(nodedb_create_distributed_table);
@@ -248,10 +249,15 @@ check_indexes(const Sharding *p)
 				refuse(p->relid, psprintf("Exclusion constraint \"%s\" could not be enforced across shards.", name),
 					   shard_tree_is_supported() ? "Add the distribution column WITH = to the constraint." : "Update extension nodedb to version 0.7.");
 		for (int i = 0; index->indisunique && i < p->key.n; i++)
-			if (!index_has_column(index, p->key.at[i].column))
+		{
+			if (index_has_column(index, p->key.at[i].column) || apply_active)
+				continue;
+			if (!cluster_runs_0_7())
 				refuse(p->relid, psprintf("Unique index \"%s\" does not contain column \"%s\", so it could not enforce uniqueness across shards.", name,
 										  get_attname(p->relid, p->key.at[i].column, false)),
-					   "Shard by columns that are part of the primary key and of every unique index, or add the columns to those indexes.");
+					   "Upgrade nodedb on all nodes, or add the column to the index.");
+			global_keys_check_index(lfirst_oid(lc));
+		}
 		if (!index->indisvalid)
 			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop or rebuild the index.");
 		index_unshared_refuse(lfirst_oid(lc));

@@ -32,6 +32,7 @@
 #include "ddl/truncate.h"
 #include "session/local_writers.h"
 #include "session/session.h"
+#include "scale/keys/keys.h"
 #include "transaction_end.h"
 #include "util/own_table.h"
 #include "shmem.h"
@@ -175,6 +176,7 @@ static void capture_rows(Relation rel, bool made)
 			writeset_insert(rel, slot);
 		else
 			writeset_delete(rel, tuple);
+		claims_note_change(rel, made ? NULL : tuple, made ? slot : NULL);
 	}
 	heap_endscan(scan);
 	ExecDropSingleTupleTableSlot(slot);

@@ -16,6 +16,7 @@
 #include "state/member/disk_space.h"
 #include "ddl/ddl.h"
 #include "locks/rows.h"
+#include "scale/keys/keys.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "util/own_table.h"
@@ -90,6 +91,12 @@ static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
 	}
 }
 
+static void capture_insert(Relation rel, TupleTableSlot *slot)
+{
+	writeset_insert(rel, slot);
+	claims_note_change(rel, NULL, slot);
+}
+
 void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate)
 {
 	bool		captures = captures_new_version(rel);
@@ -99,12 +106,13 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 	row_storage_of(rel)->tuple_insert(rel, slot, cid, options, bistate);
 	direct_heap_note(rel, 1);
 	if (captures)
-		writeset_insert(rel, slot);
+		capture_insert(rel, slot);
 }
 
 void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate,
 									  uint32 token)
 {
+	arbiters_before_insert(rel, cid);
 	if (captures_new_version(rel))
 		row_locks_before_insert(rel, slot);
 	row_storage_of(rel)->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
@@ -120,7 +128,7 @@ void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint
 		return;
 	row_locks_after(succeeded ? TM_Ok : TM_Deleted);
 	if (succeeded)
-		writeset_insert(rel, slot);
+		capture_insert(rel, slot);
 }
 
 void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, CommandId cid, int options, BulkInsertState bistate)
@@ -133,7 +141,7 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 	direct_heap_note(rel, n_slots);
 	if (captures)
 		for (int i = 0; i < n_slots; i++)
-			writeset_insert(rel, slots[i]);
+			capture_insert(rel, slots[i]);
 }
 
 TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Snapshot snapshot, Snapshot crosscheck, bool wait,
@@ -156,6 +164,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 		HeapTuple	old = fetch_old(rel, tid, &stored, &buffer);
 
 		(changing_part ? writeset_move : writeset_delete) (rel, old);
+		claims_note_change(rel, old, NULL);
 		release_old(old, buffer);
 	}
 	return result;
@@ -182,6 +191,7 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 		HeapTuple	old = fetch_old(rel, &old_tid, &stored, &buffer);
 
 		writeset_update(rel, old, slot, *lockmode, !pg_changed_indexes(*update_indexes) || pg_changed_summaries(*update_indexes));
+		claims_note_change(rel, old, slot);
 		release_old(old, buffer);
 	}
 	return result;

@@ -10,12 +10,15 @@
  * 2. The log is removed only when no user table is replicated and every sequence is past its
  *    leases.
  * 3. Each step can be repeated, so a new call resumes the work.
+ * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
  */
 #include "operate/adoption/adoption_internal.h"
 #include "state/member/witness.h"
 
 #include "state/member/damage.h"
 #include "state/member/databases.h"
+#include "capture/global_keys.h"
+#include "ddl/ddl_internal.h"
 #include "ddl/dump_mark.h"
 #include "jobs/jobs.h"
 #include "operate/settings/settings.h"
@@ -24,11 +27,16 @@
 #include "state/replica/replica_status.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
+#include "util/catalog_scan.h"
+#include "util/process_mode.h"
+#include "util/relation_name.h"
+#include "util/rights.h"
 #include "util/subtransaction.h"
 
 #include <unistd.h>
 
 #include "access/xact.h"
+#include "catalog/pg_partitioned_table.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
@@ -135,6 +143,54 @@ static void refuse_partial_node(void)
 
 /* ---- functions for databases_run() ---- */
 
+static const GlobalKey *find_global_key(void)
+{
+	SysScanDesc scan = catalog_scan_all(PartitionedRelationId);
+	List *keys = NIL;
+	HeapTuple row;
+
+	while (keys == NIL && HeapTupleIsValid(row = systable_getnext(scan)))
+		keys = global_keys_of_table(((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid);
+	catalog_scan_end(scan);
+	return keys != NIL ? linitial(keys) : NULL;
+}
+
+/* A member can merge the shards while its clients continue. */
+static void refuse_global_keys(void *arg)
+{
+	const GlobalKey *key = find_global_key();
+
+	if (key != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot leave the cluster while table %s of database \"%s\" is sharded",
+						relation_qualified_name(key->table), get_database_name(MyDatabaseId)),
+				 errdetail("Unique index \"%s\" lacks the distribution column, so PostgreSQL "
+						   "alone could not enforce it.",
+						   get_rel_name(key->index)),
+				 errhint("Call nodedb.undistribute_table() first.")));
+}
+
+/* Any other server cannot commit a schema change, so it runs the command as a replica would. */
+static void merge_global_keys(void *arg)
+{
+	const GlobalKey *key;
+
+	SetConfigOption("session_replication_role", "replica", PGC_SUSET, PGC_S_OVERRIDE);
+	apply_active = !is_last_member();
+	while ((key = find_global_key()) != NULL)
+	{
+		Rights worker = rights_of_nodedb(rights_search_path());
+
+		ddl_run(psprintf("CALL nodedb.shard_table(%s, NULL, NULL)",
+						 quote_literal_cstr(relation_qualified_name(key->table))));
+		rights_back(&worker);
+		ForceSyncCommit();
+		background_commit();
+		background_begin();
+	}
+}
+
 static void remove_settings(void *arg)
 {
 	List *databases = databases_list();
@@ -227,6 +283,7 @@ static void convert_databases(void)
 		sessions_reload_settings();
 		/* They may be creating replicated tables. */
 		sessions_wait_for_writers(databases);
+		databases_run_in_each(merge_global_keys, NULL, 0);
 		changed = false;
 		foreach (cell, databases)
 		{
@@ -280,6 +337,8 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	state_lock("nodedb.leave_cluster()");
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
+	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
+		databases_run_in_each(refuse_global_keys, NULL, 0);
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();

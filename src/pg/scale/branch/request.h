@@ -53,6 +53,10 @@ extern void storage_put_row(StringInfo reply, Relation rel, TupleTableSlot *slot
 
 extern void analyze_serve(StringInfo request, StringInfo reply);
 
+/* ---- key_search.c ---- */
+
+extern void key_search_serve(StringInfo request, StringInfo reply);
+
 /* ---- sizes.c ---- */
 
 extern void sizes_serve(StringInfo request, StringInfo reply);

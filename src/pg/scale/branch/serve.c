@@ -50,6 +50,7 @@ static const RemoteHandler handlers[REMOTE_SERVICES] = {
 	[REMOTE_SERVICE_FAILOVER] = branch_failover_serve,
 	[REMOTE_SERVICE_TABLE_LOCK] = storage_serve_table_locks,
 	[REMOTE_SERVICE_RELATION_SIZE] = sizes_serve,
+	[REMOTE_SERVICE_KEY_SEARCH] = key_search_serve,
 };
 
 RemoteHeader branch_request;

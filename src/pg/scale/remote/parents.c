@@ -11,6 +11,7 @@
 #include "shmem.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
+#include "util/hash_partitions.h"
 #include "util/hash_table.h"
 #include "util/planted_bugs.h"
 
@@ -23,6 +24,7 @@
 #include "commands/trigger.h"
 #include "miscadmin.h"
 #include "parser/parse_coerce.h"
+#include "parser/parse_relation.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/datum.h"
@@ -205,9 +207,31 @@ static Relation try_open(Oid relid)
 	return ConditionalLockRelationOid(relid, RowShareLock) ? try_table_open(relid, NoLock) : NULL;
 }
 
-static bool open_shard(Parent *parent, Relation table, const TupleTableSlot *key, int count)
+/* A global key does not determine the shard, but a parent usually has the tenant of its child. */
+static Oid likely_shard(Relation table, TupleTableSlot *key, Relation child, HeapTuple row)
 {
-	Oid shard = probe_shard_of(table, key->tts_values, key->tts_isnull);
+	int at = hash_partition_column(RelationGetRelid(table)) - 1;
+	Form_pg_attribute tenant;
+	Oid shard = InvalidOid;
+	int own;
+
+	if (at < 0 || !key->tts_isnull[at])
+		return probe_shard_of(table, key->tts_values, key->tts_isnull);
+	tenant = TupleDescAttr(RelationGetDescr(table), at);
+	own = attnameAttNum(child, NameStr(tenant->attname), false);
+	if (own == InvalidAttrNumber)
+		return InvalidOid;
+	key->tts_values[at] = heap_getattr(row, own, RelationGetDescr(child), &key->tts_isnull[at]);
+	if (!key->tts_isnull[at] &&
+		convert_value(&key->tts_values[at], attnumTypeId(child, own), tenant->atttypid, true))
+		shard = probe_shard_of(table, key->tts_values, key->tts_isnull);
+	key->tts_isnull[at] = true;
+	return shard;
+}
+
+static bool open_shard(Parent *parent, Relation table, Oid shard, const TupleTableSlot *key,
+					   int count)
+{
 	ListCell *cell;
 
 	parent->shard = probe_table_is_remote(shard) ? try_open(shard) : NULL;
@@ -263,7 +287,8 @@ static bool locate_parent(const Trigger *trigger, Relation child, HeapTuple row,
 		TupleTableSlot *key = MakeSingleTupleTableSlot(RelationGetDescr(table), &TTSOpsVirtual);
 		int count = read_key(constraint, child, row, key);
 
-		is_located = count > 0 && owner_may_lock(table) && open_shard(parent, table, key, count);
+		is_located = count > 0 && owner_may_lock(table) &&
+					 open_shard(parent, table, likely_shard(table, key, child, row), key, count);
 		ExecDropSingleTupleTableSlot(key);
 		table_close(table, NoLock);
 	}

@@ -195,7 +195,7 @@ static bool only_reads_rows(RemoteService service)
 {
 	return service == REMOTE_SERVICE_NONE || service == REMOTE_SERVICE_STORAGE ||
 		   service == REMOTE_SERVICE_SNAPSHOT || service == REMOTE_SERVICE_FRAGMENT ||
-		   service == REMOTE_SERVICE_MAINTENANCE;
+		   service == REMOTE_SERVICE_MAINTENANCE || service == REMOTE_SERVICE_KEY_SEARCH;
 }
 
 static const char *role_name(Oid role)

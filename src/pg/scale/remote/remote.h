@@ -86,6 +86,7 @@ typedef enum RemoteService
 	REMOTE_SERVICE_FAILOVER = 8,
 	REMOTE_SERVICE_TABLE_LOCK = 9,	   /* only if cluster_runs_0_7() */
 	REMOTE_SERVICE_RELATION_SIZE = 10, /* likewise */
+	REMOTE_SERVICE_KEY_SEARCH = 11,	   /* likewise */
 	REMOTE_SERVICES
 } RemoteService;
 

@@ -8,7 +8,7 @@
  * Invariants:
  * 1. The conditions stay in the plan unchanged. It is right for every tenant of the same shard, and
  *    never returns a row that a condition or a policy rejects.
- * 2. A choice depends on no table, so it can be evaluated before the statement has its snapshot.
+ * 2. Only a choice by a global key reads a table. The others need no snapshot.
  * 3. A parameter is only hashed. A generic plan thus raises no error that a custom plan would avoid.
  */
 #include "prune.h"
@@ -34,10 +34,6 @@
 #include "utils/lsyscache.h"
 #include "utils/partcache.h"
 
-/* In the place of a remainder. */
-#define TENANT_IS_NULL (-1)
-#define TENANT_IS_UNKNOWN (-2)
-
 typedef struct Choice
 {
 	Expr *tenant;
@@ -46,6 +42,8 @@ typedef struct Choice
 	int modulus;
 	int remainder;
 } Choice;
+
+TenantKeys tenant_keys;
 
 static TenantPruning *current; /* of the innermost planner call, or NULL */
 
@@ -102,6 +100,8 @@ static int find_remainder(const Choice *choice, ParamListInfo params, PlannerInf
 	Node *tenant = (Node *) choice->tenant;
 	const Const *value;
 
+	if (IsA(tenant, RowExpr))
+		return root == NULL ? tenant_keys.locate((RowExpr *) tenant, params) : TENANT_IS_UNKNOWN;
 	if (IsA(tenant, Param))
 		return remainder_of_parameter(choice, params);
 	value = root != NULL ? (Const *) estimate_expression_value(root, tenant)
@@ -129,6 +129,21 @@ bool tenant_choices_hold(const List *choices, ParamListInfo params, uint32 *dige
 	if (digest != NULL)
 		*digest = hash;
 	return hold;
+}
+
+bool tenant_choices_still_hold(const List *choices, ParamListInfo params)
+{
+	ListCell *cell;
+
+	foreach (cell, choices)
+	{
+		Choice choice = decode_choice(lfirst(cell));
+
+		if (!IsA(choice.tenant, RowExpr) &&
+			find_remainder(&choice, params, NULL) != choice.remainder)
+			return false;
+	}
+	return true;
 }
 
 /* ---- conditions on the distribution column ---- */
@@ -215,6 +230,14 @@ static bool find_tenant(const RelOptInfo *table, Choice *choice)
 										: !needs_more_than_settings((Node *) choice->tenant, NULL)))
 			return true;
 	return false;
+}
+
+static bool find_global_key(const PlannerInfo *root, const RelOptInfo *table, Choice *choice)
+{
+	RowExpr *values = tenant_keys.match(table, root->simple_rte_array[table->relid]->relid);
+
+	*choice = (Choice){.tenant = (Expr *) values, .modulus = table->boundinfo->nindexes};
+	return values != NULL;
 }
 
 static bool has_mutable_key_condition(const RelOptInfo *table)
@@ -414,6 +437,8 @@ static void prune_at_first_shard(PlannerInfo *root, Oid relid, RelOptInfo *rel)
 		(void) keep_one_shard(root, table, rel, remainder);
 	else if (has_mutable_key_condition(table))
 		current->has_opaque_tenant = true;
+	else if (find_global_key(root, table, &choice))
+		prune_by_tenant(root, table, rel, &choice);
 }
 
 void tenant_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)

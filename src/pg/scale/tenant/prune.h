@@ -9,6 +9,21 @@
 
 #include "hooks.h"
 
+/* In the place of a remainder. */
+#define TENANT_IS_NULL (-1)
+#define TENANT_IS_UNKNOWN (-2)
+
+/* keys/lookup.c provides these, for a choice by the values of a global key. */
+typedef struct TenantKeys
+{
+	/* Returns NULL unless the table's conditions determine such a key. */
+	RowExpr *(*match)(const RelOptInfo *table, Oid relid);
+	/* Returns a remainder for the query that is starting. This may replace its snapshot. */
+	int (*locate)(const RowExpr *values, ParamListInfo params);
+} TenantKeys;
+
+extern TenantKeys tenant_keys;
+
 typedef struct TenantPruning
 {
 	ParamListInfo params;
@@ -34,6 +49,8 @@ extern PlannedStmt *tenant_prune_plan(Query *query, const PlannerCall *call,
  * the shards that they select.
  */
 extern bool tenant_choices_hold(const List *choices, ParamListInfo params, uint32 *digest);
+/* The same for a query that has started, and whose choices by global keys are therefore final. */
+extern bool tenant_choices_still_hold(const List *choices, ParamListInfo params);
 extern Expr *tenant_choice_expression(const List *choice);
 
 #endif

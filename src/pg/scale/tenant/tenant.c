@@ -89,7 +89,8 @@ static bool depends_on_settings(const List *choices)
 	ListCell *cell;
 
 	foreach (cell, choices)
-		if (!IsA(tenant_choice_expression(lfirst(cell)), Param))
+		if (!IsA(tenant_choice_expression(lfirst(cell)), Param) &&
+			!IsA(tenant_choice_expression(lfirst(cell)), RowExpr))
 			return true;
 	return false;
 }
@@ -332,7 +333,7 @@ static bool reads_first_row_of_portal(const QueryDesc *query)
 /* The query may have got another plan while it ran (session/read_again.c). */
 static void check_tenant_is_unchanged(const QueryDesc *query)
 {
-	if (!tenant_choices_hold(get_choices(query->plannedstmt), query->params, NULL))
+	if (!tenant_choices_still_hold(get_choices(query->plannedstmt), query->params))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("statement has changed a setting that selects its shard"),
@@ -350,7 +351,7 @@ void tenant_executor_run(QueryDesc *query, const ExecutorCall *call)
 					  (!query->already_executed || reads_first_row_of_portal(query));
 
 	if (is_checked && reads_first_row_of_portal(query) &&
-		!tenant_choices_hold(choices, query->params, NULL))
+		!tenant_choices_still_hold(choices, query->params))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot read cursor \"%s\" because its query now selects another shard",

@@ -1,0 +1,101 @@
+#!/usr/bin/env python3
+"""Unique keys without the distribution column behave as on one server, with a replication factor.
+
+Node 4 stores group 4 and lacks groups 2 and 3, so its sessions use both local and remote shards.
+"""
+from harness import equal, fails, fixture, long_test, main, setup, test
+from lock_sessions import Sessions
+import global_keys
+import replicas
+
+setup(nodes=4, factor=3, init_options="data_groups => 4", conf=["nodedb.commit_timeout = 60000"])
+
+HERE = 4
+
+
+@fixture
+def tables(c):
+    for group, nodes in ((2, (1, 2, 3)), (3, (1, 2, 3)), (4, (2, 3, 4))):
+        replicas.place(c, group, nodes)
+    global_keys.make(c, HERE)
+
+
+@test
+def duplicates_are_refused(c):
+    global_keys.compare(c, HERE, global_keys.CHANGES)
+
+
+@test
+def foreign_keys_refer_to_any_shard(c):
+    global_keys.compare(c, HERE, global_keys.FOREIGN_KEYS)
+
+
+@test
+def on_conflict_finds_a_row_in_any_shard(c):
+    global_keys.compare(c, HERE, global_keys.UPSERTS)
+
+
+@test
+def lookups_find_their_rows(c):
+    global_keys.compare(c, HERE, global_keys.LOOKUPS)
+
+
+@test
+def writers_of_one_value_wait_for_each_other(c):
+    global_keys.check_waits(c, 1, HERE)
+
+
+@test
+def lost_locks_admit_no_duplicate(c):
+    global_keys.check_lost_locks(c, 1, HERE)
+
+
+@test
+def an_older_snapshot_keeps_its_rows(c):
+    c.execute(1, global_keys.RESET)
+    with Sessions(c) as sessions:
+        reader, writer = (
+            sessions.on(HERE, f"BEGIN ISOLATION LEVEL {level}; SELECT FROM bill WHERE id = 9")
+            for level in ("REPEATABLE READ", "SERIALIZABLE"))
+        c.execute(1, "UPDATE bill SET t = 2 WHERE id = 1; INSERT INTO bill VALUES (9, 1)")
+        equal(reader.run("SELECT t FROM bill WHERE id = 1"), [("1",)])
+        c.execute(1, "DELETE FROM bill WHERE id = 2")
+        reader.run("INSERT INTO bill VALUES (2, 3)")
+        equal(reader.run("SELECT t FROM bill WHERE id = 2 ORDER BY t"), [("2",), ("3",)])
+        fails("40001", reader.run, "INSERT INTO bill VALUES (9, 2) ON CONFLICT DO NOTHING")
+        fails("40001", writer.run, "INSERT INTO bill VALUES (9, 2)")
+
+
+@test
+def migrations_add_and_rebuild_keys(c):
+    global_keys.compare(c, HERE, global_keys.MIGRATIONS)
+
+
+def check_requests(c, shards):
+    table = f"wide{shards}"
+    with c.connect(HERE) as s, c.connect(HERE, consistency="local") as observer:
+        def requests(sql):
+            count = "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_remote_requests_total'"
+            before = int(observer.value(count))
+            equal(len(s.execute(sql)), 1, sql)
+            return int(observer.value(count)) - before
+        s.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, t int)")
+        s.execute("SELECT nodedb.create_distributed_table($1, 't', $2)", table, shards)
+        s.execute(f"INSERT INTO {table} SELECT i, i FROM generate_series(1, 10) i")
+        equal(max(requests(f"SELECT * FROM {table} WHERE id = {i}") for i in range(1, 11)), 2)
+        s.execute("BEGIN")
+        equal(max(requests(f"INSERT INTO {table} VALUES (-{i}, {i}) RETURNING id")
+                  for i in range(1, 11)), 2)
+
+
+@test
+def a_lookup_and_an_insert_take_two_requests(c):
+    check_requests(c, 12)
+
+
+@long_test
+def also_with_256_shards(c):
+    check_requests(c, 256)
+
+
+main()

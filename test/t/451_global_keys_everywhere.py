@@ -1,0 +1,111 @@
+#!/usr/bin/env python3
+"""Unique keys without the distribution column in a cluster whose nodes store all shards.
+
+They also survive resharding and a dump, and leave_cluster() leaves none that nothing enforces.
+"""
+import subprocess
+
+from harness import equal, fails, fixture, main, poll, setup, test
+from postgres import BIN
+import global_keys
+
+setup(nodes=2, init_options="data_groups => 3", conf=["nodedb.commit_timeout = 60000"])
+
+
+@fixture
+def tables(c):
+    global_keys.make(c, 2)
+
+
+@test
+def statements_behave_as_on_one_server(c):
+    for script in (global_keys.CHANGES, global_keys.FOREIGN_KEYS, global_keys.UPSERTS,
+                   global_keys.LOOKUPS, global_keys.MIGRATIONS):
+        global_keys.compare(c, 2, script)
+
+
+@test
+def sessions_of_one_node_exclude_each_other(c):
+    global_keys.check_waits(c, 2, 2)
+    global_keys.check_lost_locks(c, 2, 2)
+
+
+def check_enforced(c, node, table="bill"):
+    for tenant in (1, 2, 3):
+        fails("23505", c.execute, node, f"INSERT INTO {table} VALUES (1, {tenant})")
+
+
+@test
+def keys_survive_a_dump_and_resharding(c):
+    c.execute(1, global_keys.RESET + "; INSERT INTO line VALUES (1, 1, 2)")
+    dump = subprocess.run([BIN + "/pg_dump", "-t", "bill*", "-t", "line*", c.dsn(2)], check=True,
+                          stdout=subprocess.PIPE, text=True).stdout
+    c.execute(1, "DROP TABLE bill, line")
+    subprocess.run([BIN + "/psql", "-qX", "-v", "ON_ERROR_STOP=1", c.dsn(1)], check=True,
+                   input=dump, stdout=subprocess.DEVNULL, text=True)
+    check_enforced(c, 2)
+    c.execute(1, "SELECT nodedb.change_shard_count('bill', 5)")
+    check_enforced(c, 2)
+    check_enforced(c, 2, "line")
+    global_keys.compare(c, 2, global_keys.FOREIGN_KEYS)
+
+
+@test
+def attached_partitions_and_indexes_are_validated(c):
+    attach = "ALTER TABLE h ATTACH PARTITION {} FOR VALUES WITH (MODULUS 2, REMAINDER 1)"
+    with c.connect(1) as s:
+        s.execute("""CREATE TABLE h (id int UNIQUE, t int, v int, b bit) PARTITION BY HASH (t);
+            CREATE TABLE a PARTITION OF h FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+            CREATE TABLE b (LIKE h); CREATE TABLE nested (LIKE h) PARTITION BY LIST (id);
+            INSERT INTO a VALUES (1, 1, 1); INSERT INTO b VALUES (1, 3, 1)""")
+        fails("0A000", s.execute, attach.format("nested"))
+        fails("0A000", s.execute, "CREATE UNIQUE INDEX ON h (b)")
+        fails("23505", s.execute, attach.format("b"))
+        s.execute("UPDATE b SET id = 2;" + attach.format("b"))
+        fails("23505", s.execute, "INSERT INTO b VALUES (1, 3)")
+        s.execute("CREATE UNIQUE INDEX hv ON ONLY h (v); CREATE UNIQUE INDEX av ON a (v);"
+                  "CREATE UNIQUE INDEX bv ON b (v); ALTER INDEX hv ATTACH PARTITION av")
+        fails("23505", s.execute, "ALTER INDEX hv ATTACH PARTITION bv")
+        s.execute("UPDATE b SET v = 2")
+        c.execute(2, "ALTER INDEX hv ATTACH PARTITION bv")
+        fails("23505", s.execute, "UPDATE b SET v = 1")
+        s.execute("DROP TABLE h, nested")
+
+
+@test
+def a_key_may_be_retyped_and_belong_to_time_partitions(c):
+    with c.connect(1) as s:
+        s.execute("""CREATE TABLE log (id int, t int, day int DEFAULT 1) PARTITION BY RANGE (day);
+            CREATE TABLE early PARTITION OF log FOR VALUES FROM (0) TO (9)""")
+        s.execute("SELECT nodedb.create_distributed_table('log', 't', 2)")
+        s.execute("ALTER TABLE log ADD PRIMARY KEY (id, day);"
+                  "CREATE TABLE remark (id int, day int, FOREIGN KEY (id, day) REFERENCES log)")
+        s.execute("CREATE TABLE late PARTITION OF log FOR VALUES FROM (9) TO (19)")
+        s.execute("INSERT INTO log VALUES (1, 1, 1), (1, 1, 9); INSERT INTO remark VALUES (1, 9)")
+        s.execute("ALTER TABLE log ALTER id TYPE bigint")
+        equal(s.value("INSERT INTO log VALUES (1, 3, 9) ON CONFLICT (id, day)"
+                      " DO UPDATE SET id = 1 RETURNING t"), "1")
+        check_enforced(c, 2, "log")
+        fails("23503", s.execute, "DELETE FROM log WHERE id = 1 AND day = 9")
+        s.execute("DROP TABLE log, remark")
+
+
+@test
+def a_server_that_leaves_keeps_its_keys(c):
+    c.execute(1, global_keys.RESET)
+    c.wait_caught_up()
+    c.leave_broken("its nodes leave the cluster")
+    poll("the removal", lambda: c.execute(1, "SELECT nodedb.decommission_node(2)"))
+    c.execute(2, "SELECT nodedb.leave_cluster()", consistency="local")
+    c.execute(2, "DROP EXTENSION nodedb")
+    check_enforced(c, 2)
+    fails("23503", c.execute, 2, "INSERT INTO line VALUES (1, 1, 99)")
+    error = fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()")
+    assert "undistribute_table" in str(error), error
+    for table in global_keys.TABLES:
+        c.execute(1, "SELECT nodedb.undistribute_table($1)", table)
+    c.execute(1, "SELECT nodedb.leave_cluster()")
+    check_enforced(c, 1)
+
+
+main()

@@ -1,0 +1,64 @@
+#!/usr/bin/env python3
+"""Clients race equal keys into different shards, and produce no duplicate and no orphan.
+
+They do so while the tables are sharded and resharded, and while nodes fail and replicas move.
+HISTORY_SEED and HISTORY_SECONDS set the seed and the length of the run.
+"""
+from concurrent.futures import ThreadPoolExecutor
+import os
+import random
+import sys
+
+from harness import equal, long_test, main, setup, test
+import replicas
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
+import keys  # noqa: E402
+import transfers  # noqa: E402
+
+SEED = int(os.environ.get("HISTORY_SEED", random.randrange(1 << 30)))
+SECONDS = int(os.environ.get("HISTORY_SECONDS", 10))
+setup(nodes=4, factor=3, init_options="data_groups => 4")
+
+
+def prepare(c):
+    print(f"HISTORY_SEED={SEED}", flush=True)
+    for group, nodes in ((2, (1, 2, 3)), (3, (1, 2, 4)), (4, (2, 3, 4))):
+        replicas.place(c, group, nodes)
+    keys.make(c)
+    return keys.Races(c, SEED)
+
+
+@long_test
+def while_the_tables_are_sharded_and_resharded(c):
+    def change_layout():
+        keys.shard(c)
+        c.execute(2, "SELECT nodedb.change_shard_count('owner', 6)")
+    races = prepare(c)
+    with ThreadPoolExecutor() as pool:
+        change = pool.submit(change_layout)
+        races.run(0, change.done)
+        change.result()
+    print(races.summary(), flush=True)
+    equal(races.check()[:10], [])
+
+
+@test
+def while_nodes_fail_and_replicas_move(c):
+    races = prepare(c)
+    keys.shard(c)
+    threads = [transfers.ScaleFaults(c, SEED + i, kinds, gap=(1, 3)).start() for i, kinds in
+               enumerate((["kill", "kill", "pause", "transfer", "terminate"], ["move"]))]
+    try:
+        races.run(SECONDS, lambda: threads[0].count("kill") > 0)
+    finally:
+        for thread in threads:
+            thread.over.set()
+        for thread in threads:
+            thread.stop()
+    print(races.summary(), [thread.done for thread in threads], flush=True)
+    replicas.wait_settled(c)
+    equal(races.check()[:10], [])
+
+
+main()
