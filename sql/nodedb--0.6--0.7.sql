@@ -219,6 +219,158 @@ GRANT EXECUTE ON FUNCTION shard_kind, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
+-- ---- planning the shards, and finding the data ----
+
+-- colocate_with is polymorphic, so that it takes both a regclass and the word 'none'.
+DROP FUNCTION create_distributed_table(regclass, name, int, regclass);
+CREATE FUNCTION create_distributed_table(relation regclass, column_name name,
+	shards int DEFAULT NULL, colocate_with anycompatible DEFAULT NULL::text,
+	shard_count int DEFAULT NULL)
+	RETURNS void AS 'MODULE_PATHNAME', 'nodedb_distribute_table' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION create_distributed_table IS
+	'Shards a table that you own by the hash of a column. The default for shards, or its synonym '
+	'shard_count, is four for each data group. If colocate_with names a sharded table instead '
+	'of ''none'', corresponding shards go to the same group.';
+COMMENT ON FUNCTION rebalance IS
+	'Spreads each group over the zones, and evens out the nodes'' bytes. The function returns when '
+	'all moves have finished.';
+
+CREATE FUNCTION place_schema(schema regnamespace, group_id int) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_place_schema' LANGUAGE C VOLATILE;
+COMMENT ON FUNCTION place_schema IS
+	'Assigns a schema''s tables to a group. Later tables follow, until you pass NULL. Shards and '
+	'reference tables stay where they are. You must own the schema and the tables.';
+
+CREATE FUNCTION shard_of(relation regclass, value anycompatible) RETURNS int
+	AS 'MODULE_PATHNAME', 'nodedb_shard_of' LANGUAGE C STABLE;
+COMMENT ON FUNCTION shard_of IS 'Returns a value''s shard number. See nodedb.shards.';
+
+-- Unlike pg_partition_tree(), this keeps no locks, of which a whole schema would need too many.
+CREATE FUNCTION table_tree(relation regclass) RETURNS SETOF oid
+	LANGUAGE sql STABLE STRICT ROWS 10 SET search_path = pg_catalog, pg_temp AS $$
+	WITH RECURSIVE tree (relid) AS (
+		SELECT relation::oid UNION SELECT inhrelid FROM pg_inherits JOIN tree ON inhparent = relid)
+	TABLE tree $$;
+COMMENT ON FUNCTION table_tree IS 'A table with all its partitions and shards (internal).';
+
+CREATE FUNCTION table_size(relation regclass, all_replicas boolean DEFAULT false) RETURNS bigint
+	LANGUAGE sql VOLATILE STRICT SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+	SELECT coalesce(sum(pg_total_relation_size(c.oid) * coalesce(r.count, 1)), 0)::bigint
+	FROM nodedb.table_tree(relation) relid JOIN pg_class c ON c.oid = relid AND c.relkind <> 'p'
+		 LEFT JOIN (SELECT group_id, count(*) FROM nodedb.show_replicas()
+					WHERE all_replicas AND state IN ('ready', 'leaving') GROUP BY 1) r
+				ON r.group_id = nodedb.table_group(c.oid) $$;
+COMMENT ON FUNCTION table_size IS
+	'Returns a table''s bytes over all nodes. It includes indexes, partitions and shards. It '
+	'measures one replica of each, and with all_replicas multiplies that by their number.';
+
+CREATE FUNCTION shard_obstacle(relation regclass, column_name name) RETURNS text
+	AS 'MODULE_PATHNAME', 'nodedb_shard_obstacle' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION shard_obstacle IS 'Why a table cannot be sharded, or NULL (internal).';
+
+-- The plan is derived from the catalogs and never stored. A finished step has no command.
+CREATE FUNCTION shard_plan(by_column name, tables regclass[] DEFAULT NULL, shards int DEFAULT NULL)
+	RETURNS TABLE (table_name regclass, action text, bytes bigint, reason text, command text)
+	LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+WITH foreign_keys AS MATERIALIZED (
+	SELECT conrelid AS child, confrelid AS parent,
+		   CASE WHEN conkey = ARRAY[a.attnum] THEN confkey[1] END AS tenant_key
+	FROM pg_constraint LEFT JOIN pg_attribute a ON (attrelid, attname) = (conrelid, by_column)
+	WHERE contype = 'f' AND conparentid = 0
+), facts AS MATERIALIZED (
+	SELECT c.oid, c.oid::regclass::text COLLATE "C" AS name, c.relkind, a.attname AS key,
+		   a.atttypid, a.attcollation, nodedb.table_size(c.oid) AS bytes, label,
+		   (SELECT min(coalesce(h.attname, '')) FROM nodedb.table_tree(c.oid) relid
+			JOIN pg_partitioned_table ON partrelid = relid AND partstrat = 'h'
+			LEFT JOIN pg_attribute h ON (h.attrelid, h.attnum, 1) = (relid, partattrs[0], partnatts)
+		   ) AS hashed_by,
+		   EXISTS (SELECT FROM nodedb.table_tree(c.oid) relid JOIN pg_class p ON p.oid = relid
+				   WHERE p.relkind = 'r' AND NOT EXISTS (
+						SELECT FROM pg_inherits JOIN pg_partitioned_table ON partrelid = inhparent
+						WHERE inhrelid = relid AND partstrat = 'h'))
+		   -- The column's label, which makes later partitions follow, is set last.
+		   OR EXISTS (SELECT FROM pg_partitioned_table WHERE partrelid = c.oid AND partstrat <> 'h')
+			  AND NOT EXISTS (SELECT FROM pg_seclabel l WHERE l.provider = 'nodedb'
+							  AND (l.objoid, l.classoid, l.objsubid) = (c.oid, c.tableoid, a.attnum))
+		   AS is_unfinished,
+		   (SELECT string_agg(quote_ident(i.relname), ', ' ORDER BY i.relname)
+			FROM pg_index JOIN pg_class i ON i.oid = indexrelid
+			WHERE indrelid = c.oid AND indisunique AND a.attnum <> ALL (indkey[0:indnkeyatts - 1])
+		   ) AS global_keys,
+		   -- PostgreSQL chooses the shard before a BEFORE INSERT row trigger (tgtype 7) runs.
+		   (SELECT min(tgname) FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid,
+				 regexp_matches(prosrc, '(?:(?:;|begin|then|else|--[^\n]*\n)\s*new\."?(\w+)"?\s*='
+					'|new\."?(\w+)"?\s*:=|into\s+(?:strict\s+)?new\."?(\w+))', 'gi') assigned
+			WHERE tgrelid = c.oid AND tgtype & 7 = 7
+				  AND lower(array_to_string(assigned, '')) = lower(a.attname)) AS key_trigger,
+		   (SELECT max(null_frac) FROM pg_stats s
+			WHERE (schemaname, tablename, s.attname) = (nspname, c.relname, a.attname)) AS nulls
+	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		 LEFT JOIN pg_seclabel ON (objoid, classoid, objsubid, provider) = (c.oid, c.tableoid, 0, 'nodedb')
+		 LEFT JOIN LATERAL (
+			SELECT attname, attnum, atttypid, attcollation FROM pg_attribute
+			WHERE attrelid = c.oid AND attnum > 0 AND (attname = by_column OR attnum IN (
+					SELECT tenant_key FROM foreign_keys WHERE parent = c.oid))
+			ORDER BY attname <> by_column, attnum LIMIT 1) a ON true
+	WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition
+		  AND nspname !~ '^(pg_|information_schema$|nodedb$)'
+), judged AS MATERIALIZED (
+	SELECT *, hashed_by IS NOT NULL AND NOT is_unfinished AS is_sharded, CASE
+		WHEN hashed_by = key AND NOT is_unfinished THEN NULL
+		WHEN hashed_by IS NOT NULL AND hashed_by IS DISTINCT FROM key
+			THEN 'It is sharded by another key.'
+		WHEN label = 'reference' THEN 'It is a reference table.'
+		WHEN key IS NULL THEN format('It has no column %I.', by_column)
+		WHEN oid <> ALL (tables::oid[]) THEN 'It was not selected.'
+		WHEN label <> 'group 1' AND label ^@ 'group' THEN format('It has been placed in %s.', label)
+		WHEN key_trigger IS NOT NULL THEN format('Trigger %I assigns %I.', key_trigger, key)
+		WHEN nulls > 0.5 AND tables IS NULL THEN format('Most rows have no %I.', key)
+		ELSE nodedb.shard_obstacle(oid, key) END AS obstacle
+	FROM facts
+), sharded AS MATERIALIZED (
+	SELECT *, first_value(name) OVER (PARTITION BY atttypid, attcollation
+			ORDER BY NOT is_sharded, hashed_by IS NULL, key = by_column, name) AS anchor
+	FROM judged WHERE obstacle IS NULL
+), others AS (
+	SELECT j.*, used_by, CASE
+		WHEN used_by IS NULL OR key IS NOT NULL OR label = 'reference' THEN ''
+		WHEN relkind = 'p' THEN ' A reference table cannot be partitioned.'
+		WHEN j.bytes > 10 * 1024 * 1024 THEN ' It is too large for a reference table.'
+		WHEN EXISTS (SELECT FROM foreign_keys JOIN sharded s ON s.oid = parent WHERE child = j.oid)
+			THEN ' It references a sharded table, so it would grow too fast for a reference table.'
+		END AS no_reference
+	FROM judged j, LATERAL (SELECT min(s.name) FROM foreign_keys JOIN sharded s ON s.oid = child
+							WHERE parent = j.oid) u (used_by)
+	WHERE obstacle IS NOT NULL
+), steps (phase, name, oid, action, bytes, reason, command) AS (
+	SELECT 1, name, oid, 'reference', o.bytes, format('It is small, and %s references it.', used_by),
+		   format('SELECT nodedb.create_reference_table(%L)', name)
+	FROM others o WHERE no_reference IS NULL
+	UNION ALL
+	SELECT CASE name WHEN anchor THEN 2 ELSE 3 END, name, oid, 'shard', s.bytes,
+		   format(CASE WHEN is_sharded THEN 'It is sharded by %I.'
+					   WHEN key = by_column THEN 'It has %I.'
+					   ELSE 'Its column %I is what %I references.' END, key, by_column)
+		   || CASE WHEN EXISTS (SELECT FROM sharded o WHERE o.anchor <> s.anchor)
+				   THEN format(' Only tables with the same type (%s) and collation are colocated.',
+							   atttypid::regtype) ELSE '' END
+		   || coalesce(' Checked across shards: ' || global_keys || '.', ''),
+		   CASE WHEN NOT is_sharded THEN
+				format('SELECT nodedb.create_distributed_table(%L, %L%s%s)', name, key,
+					   ', shards => ' || shards,
+					   ', colocate_with => ' || quote_literal(nullif(anchor, name))) END
+	FROM sharded s
+	UNION ALL
+	SELECT CASE label WHEN 'reference' THEN 1 ELSE 4 END, name, oid,
+		   CASE label WHEN 'reference' THEN label ELSE 'keep' END, o.bytes, obstacle || no_reference, NULL
+	FROM others o WHERE no_reference IS NOT NULL
+)
+SELECT oid::regclass, action, bytes, reason, command FROM steps ORDER BY phase, name $$;
+COMMENT ON FUNCTION shard_plan IS
+	'Returns the plan of nodedb shard. Run its commands in order, each in its own transaction.';
+GRANT EXECUTE ON FUNCTION create_distributed_table, place_schema, shard_of, table_tree, table_size,
+	shard_obstacle, shard_plan TO PUBLIC;
+
 -- ---- PostgreSQL major upgrades (src/pg/state/member/major_upgrade.h) ----
 
 CREATE FUNCTION set_upgrade_target(major int) RETURNS void

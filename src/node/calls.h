@@ -30,6 +30,7 @@ typedef enum CallCommand
 	CALL_SIZE_NOTES = 4,
 	CALL_SETTINGS = 5,
 	CALL_COPY_SIZE = 6,
+	CALL_GROUP_SIZES = 7,
 	CALL_COMMANDS
 } CallCommand;
 

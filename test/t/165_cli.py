@@ -75,7 +75,7 @@ def usage(_):
 @test
 def every_option_is_documented(_):
     commands = re.findall(r"^  ([a-z-]+) .*  ", nodedb(None, "-?").stdout.split("Options")[0], re.M)
-    equal(len(commands), 14)
+    equal(len(commands), 15)
     words = {option for command in commands
              for option in re.findall(r"--[a-z-]+", nodedb(None, command, "--help").stdout)}
     for page in ("src/tools/cli/nodedb.1", "docs/cli.md"):

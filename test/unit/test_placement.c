@@ -440,6 +440,72 @@ static void the_groups_of_a_failed_leader_have_different_successors(void **state
 	assert_int_equal(leaders_first_available(&leaders, 4, 7), LEADER_NONE);
 }
 
+/* ---- sizes ---- */
+
+static void a_record_with_a_size_has_format_3(void **state)
+{
+	static const uint8_t golden[] = {3, 4, 1, 1, 0, 0, 0, 3, 0,	 1, 2, 0,
+									 0, 0, 2, 1, 0, 0, 0, 0, 17, 0, 0, 0};
+	NdBuf buf;
+
+	(void) state;
+	start_cluster(2, 0, 3, 1);
+	assert_false(placement_update_sizes(&plan, (uint32_t[]){0, 0, PLACEMENT_SIZE_UNKNOWN, 16}, 3));
+	assert_true(placement_update_sizes(&plan, (uint32_t[]){0, 0, PLACEMENT_SIZE_UNKNOWN, 17}, 3));
+	nd_buf_init(&buf);
+	assert_int_equal(placement_encode(&before, &plan, &buf), ND_OK);
+	assert_int_equal(buf.len, sizeof(golden));
+	assert_memory_equal(buf.data, golden, sizeof(golden));
+	assert_int_equal(placement_apply(&before, golden, sizeof(golden) - 1), ND_INVALID);
+	assert_int_equal(placement_apply(&before, golden, sizeof(golden)), ND_OK);
+	assert_memory_equal(before.sizes_mb, plan.sizes_mb, sizeof(plan.sizes_mb));
+	nd_buf_free(&buf);
+}
+
+static uint32_t count_large_groups(NdNodeId node)
+{
+	uint32_t count = 0;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
+		count += plan.sizes_mb[id] > 1000 && placement_find(&plan.groups[id], node) != NULL;
+	return count;
+}
+
+static void large_groups_are_spread_although_the_numbers_are_even(void **state)
+{
+	(void) state;
+	for (int is_automatic = 0; is_automatic <= 1; is_automatic++)
+	{
+		uint32_t sizes_mb[PLACEMENT_LAST_GROUP + 1] = {0};
+
+		start_cluster(9, 3, 19, 3);
+		make_all_healthy();
+		for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= 19; id++)
+			sizes_mb[id] = placement_find(&plan.groups[id], 1) != NULL ? UINT32_MAX - id : id;
+		assert_true(placement_update_sizes(&plan, sizes_mb, 19));
+		assert_int_equal(count_large_groups(1), 6);
+		if (!is_automatic)
+			placement_rebalance(&plan, &cluster);
+		assert_true((is_automatic ? run_automatic_moves() : finish_moves()) <= 24);
+		for (NdNodeId node = 1; node <= 9; node++)
+			assert_int_equal(count_large_groups(node), 2);
+		assert_spread(3);
+		assert_stable();
+	}
+}
+
+static void groups_of_similar_sizes_stay(void **state)
+{
+	uint32_t sizes_mb[PLACEMENT_LAST_GROUP + 1] = {0};
+
+	(void) state;
+	start_cluster(5, 0, 11, 3);
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= 11; id++)
+		sizes_mb[id] = 100000 + 2000 * id;
+	assert_true(placement_update_sizes(&plan, sizes_mb, 11));
+	assert_stable();
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -460,6 +526,9 @@ int main(void)
 		cmocka_unit_test(a_replacement_does_not_wait_for_a_planned_move),
 		cmocka_unit_test(a_move_to_a_full_disk_is_called_off),
 		cmocka_unit_test(manual_moves_cause_no_automatic_ones),
+		cmocka_unit_test(a_record_with_a_size_has_format_3),
+		cmocka_unit_test(large_groups_are_spread_although_the_numbers_are_even),
+		cmocka_unit_test(groups_of_similar_sizes_stay),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -10,7 +10,7 @@
  * 4. The same input gives the same plan, and planning again changes nothing.
  * 5. A rebalancing move either puts fewer replicas of its group into one zone, or keeps that number
  *    and lowers the sum of the squares of the nodes' loads. No series of such moves can therefore
- *    return to an earlier placement.
+ *    return to an earlier placement while the sizes stay the same.
  */
 #ifndef ND_PLACEMENT_H
 #define ND_PLACEMENT_H
@@ -19,7 +19,8 @@
 
 #define PLACEMENT_FIRST_GROUP 2 /* groups 0 and 1 are on every node */
 #define PLACEMENT_LAST_GROUP 256
-#define PLACEMENT_RECORD_FORMAT 2
+#define PLACEMENT_RECORD_FORMAT 3
+#define PLACEMENT_SIZE_UNKNOWN UINT32_MAX
 
 /* The numbers are stored in the record. */
 typedef enum PlacedStage
@@ -52,6 +53,7 @@ typedef struct Placement
 	bool active;
 	uint32_t factor; /* 0: every node */
 	GroupPlacement groups[PLACEMENT_LAST_GROUP + 1];
+	uint32_t sizes_mb[PLACEMENT_LAST_GROUP + 1]; /* of one replica, as last recorded */
 } Placement;
 
 static inline bool placed_is_wanted(const PlacedReplica *r)
@@ -117,6 +119,12 @@ void placement_rebalance(Placement *p, const PlannerCluster *cluster);
 bool placement_replace_lost(Placement *p, const PlannerCluster *cluster);
 /* Take the next steps of a rebalance among the steady nodes, without undoing a pinned move. */
 void placement_rebalance_gradually(Placement *p, const PlannerCluster *cluster);
+
+/*
+ * Adopt measured sizes, by group ID, if one of them changes its group's weight by more than a
+ * quarter. Smaller changes must cause neither records nor moves. Returns whether they were adopted.
+ */
+bool placement_update_sizes(Placement *p, const uint32_t *sizes_mb, uint32_t last_group);
 
 /* Whether the group's replicas would be spread over the zones at least as well after the move. */
 bool placement_move_keeps_zones(const GroupPlacement *g, const PlannerCluster *cluster,

@@ -2,7 +2,9 @@
  * planner.c: chooses the nodes of each data group (placement.h).
  *
  * The priorities are: replicas of a group in different zones, then few moves, then an even load. A
- * node's load is the number of groups in which it is wanted.
+ * node's load is the sum of the weights of the groups in which it is wanted. A group weighs its size
+ * plus a base, because even an empty group takes requests and will grow. Groups of equal size are
+ * thus balanced by their number.
  *
  * An "ordinary" node is one that is not leaving and does not keep all data. Only ordinary nodes count
  * toward the factor. A node that keeps all data is wanted in every group, and votes only where it
@@ -17,11 +19,20 @@
 
 #define NONE UINT32_MAX /* as an index into PlannerCluster.nodes */
 #define LOAD_MAX 0x7fff
+#define BASE_MB_MIN 64
+#define BASES_PER_MEAN 4 /* the base is this fraction of the groups' mean size */
+#define BASE_WEIGHT 8
+
+_Static_assert(BASE_WEIGHT *(BASES_PER_MEAN + 1) * PLACEMENT_LAST_GROUP <= LOAD_MAX,
+			   "a node's load fits into a score");
 
 typedef struct Planner
 {
 	const PlannerCluster *cluster;
 	uint32_t loads[RAFT_MEMBERS_MAX];
+	uint32_t weights[PLACEMENT_LAST_GROUP + 1];
+	uint16_t
+		heaviest_first[PLACEMENT_LAST_GROUP + 1]; /* group IDs, from PLACEMENT_FIRST_GROUP on */
 	/* The rest is for automatic moves. */
 	bool is_gradual;
 	bool is_waiting;			  /* a move could not begin yet */
@@ -147,16 +158,66 @@ bool placement_move_keeps_zones(const GroupPlacement *g, const PlannerCluster *c
 			   zone_neighbors(cluster, &view, source, NONE);
 }
 
+static uint64_t base_mb(const Placement *p, uint32_t last_group)
+{
+	uint64_t sum = 0;
+	uint64_t bases = 0;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= last_group; id++)
+	{
+		sum += p->sizes_mb[id];
+		bases += BASES_PER_MEAN;
+	}
+	return bases > 0 && sum > bases * BASE_MB_MIN ? sum / bases + 1 : BASE_MB_MIN;
+}
+
+bool placement_update_sizes(Placement *p, const uint32_t *sizes_mb, uint32_t last_group)
+{
+	uint64_t base = base_mb(p, last_group);
+	bool matters = false;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= last_group; id++)
+	{
+		uint64_t before = base + p->sizes_mb[id];
+		uint64_t now = base + sizes_mb[id];
+
+		if (sizes_mb[id] != PLACEMENT_SIZE_UNKNOWN)
+			matters |= 4 * now > 5 * before || 4 * before > 5 * now;
+	}
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; matters && id <= last_group; id++)
+		if (sizes_mb[id] != PLACEMENT_SIZE_UNKNOWN)
+			p->sizes_mb[id] = sizes_mb[id];
+	return matters;
+}
+
+static void weigh_groups(Planner *planner, const Placement *p)
+{
+	uint64_t base = base_mb(p, planner->cluster->last_group);
+	uint16_t *order = planner->heaviest_first;
+
+	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= planner->cluster->last_group; id++)
+	{
+		uint32_t weight = (uint32_t) (BASE_WEIGHT * (base + p->sizes_mb[id]) / base);
+		uint32_t at = id;
+
+		planner->weights[id] = weight;
+		for (; at > PLACEMENT_FIRST_GROUP && planner->weights[order[at - 1]] < weight; at--)
+			order[at] = order[at - 1];
+		order[at] = (uint16_t) id;
+	}
+}
+
 static void count_loads(Planner *planner, const Placement *p, const PlannerCluster *cluster)
 {
 	GroupView view;
 
 	*planner = (Planner){.cluster = cluster};
+	weigh_groups(planner, p);
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
 	{
 		view_group(cluster, &p->groups[id], &view);
 		for (uint32_t k = 0; k < view.count; k++)
-			planner->loads[view.wanted[k]]++;
+			planner->loads[view.wanted[k]] += planner->weights[id];
 	}
 }
 
@@ -232,7 +293,7 @@ static void assign_votes(const PlannerCluster *cluster, GroupPlacement *g, uint3
 	}
 }
 
-static void repair_group(Planner *planner, GroupPlacement *g, uint32_t factor)
+static void repair_group(Planner *planner, GroupPlacement *g, uint32_t weight, uint32_t factor)
 {
 	const PlannerCluster *cluster = planner->cluster;
 	GroupView view;
@@ -252,7 +313,7 @@ static void repair_group(Planner *planner, GroupPlacement *g, uint32_t factor)
 		uint32_t i = choose_removal(planner, &view);
 
 		unwant_replica(g, cluster->nodes[i].node);
-		planner->loads[i]--;
+		planner->loads[i] -= weight;
 	}
 	for (uint32_t missing = factor - view.count; missing > 0; missing--)
 	{
@@ -261,7 +322,7 @@ static void repair_group(Planner *planner, GroupPlacement *g, uint32_t factor)
 		if (i == NONE)
 			break;
 		want_replica(g, cluster->nodes[i].node);
-		planner->loads[i]++;
+		planner->loads[i] += weight;
 		view_group(cluster, g, &view);
 	}
 	assign_votes(cluster, g, factor - view.count);
@@ -274,7 +335,7 @@ void placement_repair(Placement *p, const PlannerCluster *cluster)
 
 	count_loads(&planner, p, cluster);
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
-		repair_group(&planner, &p->groups[id], factor);
+		repair_group(&planner, &p->groups[id], planner.weights[id], factor);
 }
 
 /* ---- rebalancing ---- */
@@ -334,22 +395,26 @@ static bool claim_target(Planner *planner, const GroupPlacement *g, uint32_t id,
 	return true;
 }
 
-/* Invariant 5 of placement.h. `before` and `after` count the replica's neighbors in its zone. */
-static bool is_improvement(const Planner *planner, uint32_t from, uint32_t to, uint32_t before,
-						   uint32_t after, uint32_t level)
+/* Invariant 5 of placement.h. The margin makes the move worth its copy. */
+static bool evens_out(const Planner *planner, uint32_t from, uint32_t to, uint32_t weight)
 {
-	uint32_t gap = planner->is_gradual && MUTANT(PLACEMENT_EVENS_OUT_ONE) ? 1 : 2;
+	uint32_t margin = planner->is_gradual && MUTANT(PLACEMENT_EVENS_OUT_ONE) ? 0 : weight / 4;
 
+	return planner->loads[to] + weight + margin <= planner->loads[from];
+}
+
+/* `before` and `after` count the replica's neighbors in its zone. */
+static bool suits_zones(const Planner *planner, uint32_t before, uint32_t after, uint32_t level)
+{
 	if (level == 0)
 		return after < before;
-	return (after <= before || (planner->is_gradual && MUTANT(PLACEMENT_LOAD_BEFORE_ZONES))) &&
-		   planner->loads[to] + gap <= planner->loads[from];
+	return after <= before || (planner->is_gradual && MUTANT(PLACEMENT_LOAD_BEFORE_ZONES));
 }
 
 /*
  * Make the group's best move, if it has one. With a `level` of 0, the move must improve the zones.
- * Otherwise it must not worsen them, and must go from a node with at least that load to a node whose
- * load is lower by two or more.
+ * Otherwise it must not worsen them, and must go from a node with at least that load to a clearly
+ * emptier one.
  */
 static bool improve_group(Planner *planner, GroupPlacement *g, uint32_t id, uint32_t level)
 {
@@ -375,12 +440,13 @@ static bool improve_group(Planner *planner, GroupPlacement *g, uint32_t id, uint
 			uint32_t after;
 			uint64_t score;
 
-			if (!is_rebalance_target(planner, &view, to))
+			if ((level > 0 && !evens_out(planner, from, to, planner->weights[id])) ||
+				!is_rebalance_target(planner, &view, to))
 				continue;
 			after = zone_neighbors(cluster, &view, to, from);
 			score = score_of(after, view.stages[to] != PLACED_LEAVING,
 							 2 * loads[to] + planner->busy[to], LOAD_MAX - loads[from]);
-			if (score < lowest && is_improvement(planner, from, to, before, after, level))
+			if (score < lowest && suits_zones(planner, before, after, level))
 			{
 				source = from;
 				target = to;
@@ -391,27 +457,34 @@ static bool improve_group(Planner *planner, GroupPlacement *g, uint32_t id, uint
 	if (source == NONE || (planner->is_gradual && !claim_target(planner, g, id, source, target)))
 		return false;
 	placement_move(g, cluster->nodes[source].node, cluster->nodes[target].node);
-	loads[source]--;
-	loads[target]++;
+	loads[source] -= planner->weights[id];
+	loads[target] += planner->weights[id];
 	return true;
 }
 
+/* Light groups move last, to fill the gaps that the heavy ones leave. */
 static bool improve_groups(Planner *planner, Placement *p, uint32_t level)
 {
 	bool improved = false;
 
-	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= planner->cluster->last_group; id++)
+	for (uint32_t at = PLACEMENT_FIRST_GROUP; at <= planner->cluster->last_group; at++)
+	{
+		uint32_t id = planner->heaviest_first[at];
+
 		while (improve_group(planner, &p->groups[id], id, level))
 			improved = true;
+	}
 	return improved;
 }
 
-static bool has_node_with_load(const Planner *planner, uint32_t load)
+static uint32_t highest_load_below(const Planner *planner, uint32_t limit)
 {
+	uint32_t highest = 0;
+
 	for (uint32_t i = 0; i < planner->cluster->count; i++)
-		if (planner->loads[i] == load)
-			return true;
-	return false;
+		if (planner->loads[i] < limit && planner->loads[i] > highest)
+			highest = planner->loads[i];
+	return highest;
 }
 
 /*
@@ -423,8 +496,10 @@ static void even_out_loads(Planner *planner, Placement *p)
 	for (bool improved = true; improved;)
 	{
 		improved = false;
-		for (uint32_t level = planner->cluster->last_group; level >= 2; level--)
-			while (has_node_with_load(planner, level) && improve_groups(planner, p, level))
+		for (uint32_t level = UINT32_MAX;
+			 (level = highest_load_below(planner, level)) > BASE_WEIGHT;)
+			while (highest_load_below(planner, level + 1) == level &&
+				   improve_groups(planner, p, level))
 				improved = true;
 	}
 }
@@ -471,7 +546,7 @@ static void begin_gradual_plan(Planner *planner, const Placement *p, const Plann
 	}
 }
 
-static void discount_pinned_moves(Planner *planner, const GroupPlacement *g)
+static void discount_pinned_moves(Planner *planner, const GroupPlacement *g, uint32_t weight)
 {
 	const PlannerCluster *cluster = planner->cluster;
 
@@ -483,8 +558,8 @@ static void discount_pinned_moves(Planner *planner, const GroupPlacement *g)
 		if (at == NONE || origin == NONE || !is_ordinary(&cluster->nodes[at]) ||
 			!placed_is_wanted(&g->replicas[k]) || !is_pinned(g, g->replicas[k].node))
 			continue;
-		planner->loads[at]--;
-		planner->loads[origin]++;
+		planner->loads[at] -= weight;
+		planner->loads[origin] += weight;
 	}
 }
 
@@ -494,7 +569,7 @@ void placement_rebalance_gradually(Placement *p, const PlannerCluster *cluster)
 
 	begin_gradual_plan(&planner, p, cluster);
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
-		discount_pinned_moves(&planner, &p->groups[id]);
+		discount_pinned_moves(&planner, &p->groups[id], planner.weights[id]);
 	/* The moves between zones change the loads, so they come first. */
 	if (!improve_groups(&planner, p, 0) && !planner.is_waiting)
 		even_out_loads(&planner, p);
@@ -529,7 +604,7 @@ static bool must_be_replaced(const PlannerNode *node, const PlacedReplica *r)
 	return node->lost || (node->overfilled && r->stage == PLACED_ADDING && r->moved_from == 0);
 }
 
-static bool replace_in_group(Planner *planner, GroupPlacement *g)
+static bool replace_in_group(Planner *planner, GroupPlacement *g, uint32_t weight)
 {
 	const PlannerCluster *cluster = planner->cluster;
 	bool has_work = false;
@@ -550,7 +625,7 @@ static bool replace_in_group(Planner *planner, GroupPlacement *g)
 			continue;
 		placement_move(g, node->node, cluster->nodes[to].node);
 		planner->busy[to] = planner->heals[to] = !MUTANT(PLACEMENT_ALL_AT_ONCE);
-		planner->loads[to]++;
+		planner->loads[to] += weight;
 		break;
 	}
 	return has_work;
@@ -564,6 +639,6 @@ bool placement_replace_lost(Placement *p, const PlannerCluster *cluster)
 	begin_gradual_plan(&planner, p, cluster);
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
 		if (cluster->conditions[id] != GROUP_STOPPED)
-			has_work |= replace_in_group(&planner, &p->groups[id]);
+			has_work |= replace_in_group(&planner, &p->groups[id], planner.weights[id]);
 	return has_work;
 }

@@ -7,6 +7,7 @@
  *   then for each changed group, in ascending order:
  *     u16 group  u8 count  count times (u32 node  u8 stage  u8 votes)
  * In format 2, each replica ends with u32 moved_from. It is used only if a listed replica is pinned.
+ * In format 3, each group also ends with u32 size in MB. It is used only if a size changes.
  */
 #include <string.h>
 
@@ -14,6 +15,7 @@
 
 #define RECORD_TYPE 4 /* distinct from the meta record and from dispute reports */
 #define FORMAT_PINS 2
+#define FORMAT_SIZES 3
 
 const PlacedReplica *placement_find(const GroupPlacement *g, NdNodeId node)
 {
@@ -43,6 +45,8 @@ bool placement_is_record(const void *data, size_t len)
 
 static uint8_t format_needed(const Placement *previous, const Placement *next)
 {
+	if (memcmp(previous->sizes_mb, next->sizes_mb, sizeof(next->sizes_mb)) != 0)
+		return FORMAT_SIZES;
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= PLACEMENT_LAST_GROUP; id++)
 		for (uint32_t i = 0; i < next->groups[id].count; i++)
 			if (next->groups[id].replicas[i].moved_from != 0 &&
@@ -63,7 +67,8 @@ NdStatus placement_encode(const Placement *previous, const Placement *next, NdBu
 	{
 		const GroupPlacement *g = &next->groups[id];
 
-		if (placement_group_equal(g, &previous->groups[id]))
+		if (placement_group_equal(g, &previous->groups[id]) &&
+			next->sizes_mb[id] == previous->sizes_mb[id])
 			continue;
 		nd_buf_u16(out, (uint16_t) id);
 		nd_buf_u8(out, (uint8_t) g->count);
@@ -75,6 +80,8 @@ NdStatus placement_encode(const Placement *previous, const Placement *next, NdBu
 			if (format >= FORMAT_PINS)
 				nd_buf_u32(out, g->replicas[i].moved_from);
 		}
+		if (format >= FORMAT_SIZES)
+			nd_buf_u32(out, next->sizes_mb[id]);
 	}
 	return out->failed ? ND_NOMEM : ND_OK;
 }
@@ -124,12 +131,18 @@ static NdStatus read_record(Placement *p, const void *data, size_t len)
 	while (nd_reader_left(&r) > 0)
 	{
 		uint32_t id = nd_read_u16(&r);
+		uint32_t size_mb;
 
 		if (id < lowest || id > PLACEMENT_LAST_GROUP || !read_group(&r, format, &group))
+			return ND_INVALID;
+		size_mb = format >= FORMAT_SIZES ? nd_read_u32(&r) : 0;
+		if (r.failed)
 			return ND_INVALID;
 		lowest = id + 1;
 		if (p != NULL)
 			p->groups[id] = group;
+		if (p != NULL && format >= FORMAT_SIZES)
+			p->sizes_mb[id] = size_mb;
 	}
 	if (p != NULL)
 	{

@@ -5,7 +5,7 @@
 #ifndef ND_NODE_HEALING_H
 #define ND_NODE_HEALING_H
 
-#include "node/node.h"
+#include "node/calls.h"
 
 /* Each node has its own settings, and those of the majority take effect. All zero is "off". */
 typedef struct NodeHealingSettings
@@ -29,5 +29,12 @@ void node_set_room(Node *n, NodeRoom room);
 
 /* Whether the member has been down for so long that its replicas are replaced where possible. */
 bool node_is_member_lost(const Node *n, NdNodeId member);
+
+/*
+ * The handler of CALL_GROUP_SIZES on the leader of group 0. The request has a u32 size in MB, or
+ * PLACEMENT_SIZE_UNKNOWN, for each group from 2. The reply is the u64 index of a committed placement
+ * record whose sizes are close enough to them.
+ */
+CallStatus node_serve_group_sizes(Node *n, CallRequest *request, NdBuf *reply);
 
 #endif

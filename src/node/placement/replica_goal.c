@@ -177,7 +177,8 @@ static Placement *begin_record(Node *n, PlannerCluster *cluster)
 static bool differs(const Placement *a, const Placement *b)
 {
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= PLACEMENT_LAST_GROUP; id++)
-		if (!placement_group_equal(&a->groups[id], &b->groups[id]))
+		if (!placement_group_equal(&a->groups[id], &b->groups[id]) ||
+			a->sizes_mb[id] != b->sizes_mb[id])
 			return true;
 	return a->active != b->active || a->factor != b->factor;
 }
@@ -195,6 +196,31 @@ static NdStatus propose_record(Node *n, const Placement *next)
 		status = node__propose_record(n, &buf);
 	nd_buf_free(&buf);
 	return status;
+}
+
+CallStatus node_serve_group_sizes(Node *n, CallRequest *request, NdBuf *reply)
+{
+	uint32_t sizes_mb[PLACEMENT_LAST_GROUP + 1] = {0};
+	NdReader body = request->body;
+	PlannerCluster cluster;
+	Placement *next;
+
+	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= PLACEMENT_LAST_GROUP; id++)
+		sizes_mb[id] = nd_reader_left(&body) > 0 ? nd_read_u32(&body) : PLACEMENT_SIZE_UNKNOWN;
+	if (body.failed)
+		return CALL_UNSUPPORTED;
+	if (!n->groups[0]->leads)
+		return CALL_ELSEWHERE;
+	next = begin_record(n, &cluster);
+	if (next == NULL)
+		return CALL_LATER;
+	if (next->active && placement_update_sizes(next, sizes_mb, cluster.last_group))
+	{
+		(void) propose_record(n, next);
+		return CALL_LATER;
+	}
+	nd_buf_u64(reply, n->replicas->version);
+	return CALL_OK;
 }
 
 /* ---- the steps of a move ---- */

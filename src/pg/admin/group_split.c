@@ -14,6 +14,7 @@
 #include "admin/replica_moves.h"
 #include "capture/writeset.h"
 #include "ddl/ddl.h"
+#include "ddl/place_schema.h"
 #include "ddl/reserve.h"
 #include "state/member/health.h"
 #include "locks/tables.h"
@@ -238,6 +239,8 @@ Datum nodedb_split_group(PG_FUNCTION_ARGS)
 	STOP_EVENT("split-added");
 	foreach (cell, plan.moved)
 		relabel_table(lfirst_oid(cell), target);
+	foreach (cell, plan.moved_schemas)
+		place_schema_label(lfirst_oid(cell), target);
 	ereport(NOTICE,
 			(errmsg("data group %u gets %d of the %d tables and shards of group %d", target,
 					list_length(plan.moved), list_length(plan.tables), group),

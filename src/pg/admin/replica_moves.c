@@ -16,6 +16,7 @@
 #include "ddl/reserve.h"
 #include "state/member/health.h"
 #include "placement.h"
+#include "scale/remote/group_sizes.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
@@ -373,6 +374,7 @@ Datum nodedb_rebalance(PG_FUNCTION_ARGS)
 {
 	begin_call("nodedb.rebalance()");
 	require_factor();
+	group_sizes_record();
 	request_goal(NODE_CHANGE_REBALANCE, 0, 0, 0);
 	replica_moves_await(0);
 	PG_RETURN_VOID();

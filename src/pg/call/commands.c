@@ -19,4 +19,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SIZE_NOTES] = {SERVED_BY_RAFT_WORKER, size_notes_serve},
 	[CALL_SETTINGS] = {SERVED_BY_WORKER, settings_serve},
 	[CALL_COPY_SIZE] = {SERVED_BY_WORKER, copy_size_serve},
+	[CALL_GROUP_SIZES] = {SERVED_BY_RAFT_WORKER, NULL}, /* needs the driver: raft_worker/calls.c */
 };

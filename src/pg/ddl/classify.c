@@ -17,6 +17,7 @@
 #include "ddl_internal.h"
 #include "placement.h"
 #include "shard_tree.h"
+#include "place_schema.h"
 #include "foreign_data.h"
 #include "index_maintenance.h"
 #include "dependents.h"
@@ -1022,7 +1023,7 @@ classify_publication(DdlCommand *c)
 	ddl_classify_publication(c, c->scope);
 }
 
-/* Labels are a matter of the node, but for those that give a table its data group. */
+/* Labels are a matter of the node, but for those that give a table or a schema its data group. */
 static void
 classify_label(DdlCommand *c)
 {
@@ -1032,6 +1033,8 @@ classify_label(DdlCommand *c)
 	if (stmt->objtype == OBJECT_COLUMN && list_length((List *) stmt->object) > 1 && shard_tree_is_supported() &&
 		(stmt->provider == NULL || strcmp(stmt->provider, PLACEMENT_PROVIDER) == 0) && (stmt->label == NULL || shard_tree_parse_label(stmt->label) != NIL) &&
 		add_range(c, makeRangeVarFromNameList(list_delete_last(list_copy((List *) stmt->object)))))
+		by_found(c);
+	if (place_schema_is_label(stmt) && OidIsValid(add_object(c, OBJECT_SCHEMA, stmt->object).objectId))
 		by_found(c);
 	if (ddl_is_placement(stmt) && add_range(c, makeRangeVarFromNameList((List *) stmt->object)))
 		by_found(c);

@@ -13,7 +13,9 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "gather.h"
+#include "place_schema.h"
 
+#include "capture/parts.h"
 #include "locks/tables.h"
 #include "placement.h"
 #include "session/session.h"
@@ -24,6 +26,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
 #include "commands/seclabel.h"
 #include "commands/tablecmds.h"
 #include "fmgr.h"
@@ -57,8 +60,6 @@ ddl_is_placement(SecLabelStmt *stmt)
 bool
 ddl_places(Node *stmt)
 {
-	if (IsA(stmt, CreateStmt) || IsA(stmt, CreateTableAsStmt))
-		return nodedb_default_data_group != PLACEMENT_DEFAULT;
 	return (IsA(stmt, SecLabelStmt) && ddl_is_placement((SecLabelStmt *) stmt)) || (IsA(stmt, CallStmt) && ddl_is_sharding((CallStmt *) stmt));
 }
 
@@ -85,6 +86,11 @@ placement_check(const ObjectAddress *object, const char *label)
 {
 	NdGroupId	group = placement_of_label(label);
 
+	if (object->classId == NamespaceRelationId && group != 0 && strcmp(label, PLACEMENT_REFERENCE) != 0)
+	{
+		place_schema_check(object->objectId, group);
+		return;
+	}
 	if (object->classId != RelationRelationId || object->objectSubId != 0 || !nodedb_relid_is_distributed(object->objectId))
 	{
 		if (group != 0)
@@ -133,7 +139,10 @@ static NdGroupId
 group_of_new(Oid relid)
 {
 	uint32		groups = Max(placement_groups(), 1);
+	NdGroupId	of_schema = place_schema_group_of_new(relid);
 
+	if (of_schema != 0)
+		return of_schema;
 	if (nodedb_default_data_group == 0)
 		return (NdGroupId) (1 + writeset_relation_hash(get_namespace_name(get_rel_namespace(relid)), get_rel_name(relid)) % groups);
 	if (nodedb_default_data_group > groups)
@@ -149,7 +158,7 @@ ddl_placement_of_new(DdlCommand *c)
 {
 	ListCell   *lc;
 
-	if (nodedb_default_data_group == PLACEMENT_DEFAULT || (!IsA(c->stmt, CreateStmt) && !IsA(c->stmt, CreateTableAsStmt)))
+	if (!IsA(c->stmt, CreateStmt) && !IsA(c->stmt, CreateTableAsStmt))
 		return;
 	foreach(lc, c->created)
 	{
@@ -163,6 +172,7 @@ ddl_placement_of_new(DdlCommand *c)
 		group = group_of_new(object->objectId);
 		if (group == PLACEMENT_DEFAULT)
 			continue;
+		parts_add_placement_key(KEY_REL_ACCESS_EXCLUSIVE);
 		gather_keep(object->objectId);
 		ddl_record_command(command(object->objectId, group));
 		placement_check(object, placement_label(group));

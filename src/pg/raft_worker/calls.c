@@ -12,6 +12,7 @@
 #include "lock_host.h"
 
 #include "call/commands.h"
+#include "node/placement/healing.h"
 #include "state/worker/database_builders.h"
 #include "state/worker/workers.h"
 
@@ -95,6 +96,8 @@ static CallStatus serve_request(void *ctx, CallRequest *request, NdBuf *reply)
 {
 	if (request->command >= CALL_COMMANDS)
 		return CALL_UNSUPPORTED;
+	if (request->command == CALL_GROUP_SIZES)
+		return node_serve_group_sizes(rw.node, request, reply);
 	if (call_commands[request->command].server == SERVED_BY_WORKER)
 		return serve_by_worker(request, reply);
 	return call_commands[request->command].handler(request, reply);

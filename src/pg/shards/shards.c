@@ -966,6 +966,12 @@ nodedb_create_distributed_table(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+void
+ddl_shards_check_create(FunctionCallInfo fcinfo)
+{
+	ask_create(&(ShardsAsked) {.fcinfo = fcinfo});
+}
+
 Datum
 nodedb_undistribute_table(PG_FUNCTION_ARGS)
 {

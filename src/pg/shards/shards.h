@@ -42,6 +42,9 @@ extern void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg));
 extern void ddl_shards_issue(const Sharding *p);
 extern void ddl_shards_report(const Sharding *p);
 pg_noreturn extern void ddl_shards_raise_changed(Oid relid);
+/* Takes (regclass, name, int, regclass). The second function only raises the errors of the first. */
+extern PGDLLEXPORT Datum nodedb_create_distributed_table(PG_FUNCTION_ARGS);
+extern void ddl_shards_check_create(FunctionCallInfo fcinfo);
 /* Raises what is wrong with it; fills in what the names mean. */
 extern void ddl_shards_check(Sharding *p);
 /* Fill in the key's text and the groups of a sharded table. ereports for any other table. */

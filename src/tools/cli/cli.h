@@ -31,6 +31,7 @@ typedef struct Options
 
 	const char *advertise;
 	const char *against;
+	const char *by;
 	const char *cluster;
 	const char *cancel;
 	const char *check;
@@ -38,6 +39,7 @@ typedef struct Options
 	const char *data_groups;
 	const char *replication_factor;
 	const char *discard_own;
+	const char *dry_run;
 	const char *force;
 	const char *json;
 	const char *listen;
@@ -49,6 +51,8 @@ typedef struct Options
 	const char *replaces;
 	const char *restore_point;
 	const char *scope;
+	const char *shards;
+	const char *tables; /* converted to the text of an SQL array */
 	const char *time;
 	const char *start_command;
 	const char *stop_command;
@@ -75,6 +79,7 @@ extern ExitStatus command_remove(const Options *options);
 extern ExitStatus command_restore(const Options *options);
 extern ExitStatus command_resume(const Options *options);
 extern ExitStatus command_rolling_restart(const Options *options);
+extern ExitStatus command_shard(const Options *options);
 extern ExitStatus command_share_hba(const Options *options);
 extern ExitStatus command_share_settings(const Options *options);
 extern ExitStatus command_status(const Options *options);

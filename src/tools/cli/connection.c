@@ -359,6 +359,7 @@ bool server_open(Server *server)
 	server->uses_utf8 = false;
 	if (!connect_to_any_database(server))
 		return false;
+	replace(&server->named_database, server->names_database ? server->database : NULL);
 	/* Without the library, the setting is a placeholder, which pg_settings does not show. */
 	found = server_query(server,
 						 "SELECT EXISTS (SELECT FROM pg_settings WHERE name = 'nodedb.database'),"
@@ -451,6 +452,7 @@ void server_copy(const Server *server, Server *copy)
 {
 	*copy = *server;
 	copy->conn = NULL;
+	copy->named_database = NULL;
 	copy->may_prompt = false;
 	copy->error = copy->detail = copy->hint = NULL;
 	copy->host = format("%s", server->host);

@@ -33,7 +33,8 @@ enum
 	SHARE = 1 << 10,
 	RESTORE = 1 << 11,
 	UPGRADE = 1 << 12,
-	ALL = (1 << 13) - 1
+	SHARD = 1 << 13,
+	ALL = (1 << 14) - 1
 };
 
 typedef struct Command
@@ -61,6 +62,7 @@ static const Command commands[] = {
 	{"rolling-restart", RESTART, 600, command_rolling_restart, "",
 	 "restart all nodes, one at a time"},
 	{"upgrade", UPGRADE, 600, command_upgrade, "", "move this node to a new major version"},
+	{"shard", SHARD, 0, command_shard, "", "shard a database's tables"},
 	{"share-settings", SHARE, 0, command_share_settings, "", "give all nodes this node's settings"},
 	{"share-hba", SHARE, 0, command_share_hba, "[FILE]", "give all nodes one pg_hba.conf"},
 };
@@ -114,9 +116,13 @@ static const Option option_table[] = {
 	{"cancel", 0, UPGRADE, NULL, AT(cancel), "undo an unfinished upgrade"},
 	{"stop-command", 0, UPGRADE, "COMMAND", AT(stop_command), "stops the server"},
 	{"start-command", 0, UPGRADE, "COMMAND", AT(start_command), "starts it from $NODEDB_BINDIR"},
+	{"by", 0, SHARD, "COLUMN", AT(by), "distribution column"},
+	{"tables", 0, SHARD, "LIST", AT(tables), "shard only these"},
+	{"shards", 0, SHARD, "NUMBER", AT(shards), "shards per table"},
+	{"dry-run", 0, SHARD, NULL, AT(dry_run), "only print the plan"},
 	{"timeout", 't', JOIN | READY | DRAIN | REMOVE | REBUILD | RESTART | UPGRADE, "SECONDS",
 	 AT(timeout), "give up after this time; 0 means never"},
-	{"yes", 'y', JOIN | REMOVE | REBUILD | RESTART | UPGRADE, NULL, AT(yes),
+	{"yes", 'y', JOIN | REMOVE | REBUILD | RESTART | UPGRADE | SHARD, NULL, AT(yes),
 	 "do not ask for confirmation"},
 
 	{"dbname", 'd', ALL, "DBNAME", AT(dbname), "connection string, URI or first database"},
@@ -257,6 +263,16 @@ static void require_number(const char *name, const char *value)
 		USAGE_ERROR("option --%s needs a whole number, not \"%s\"", name, value);
 }
 
+static void validate_shard_options(Options *options)
+{
+	if (options->by == NULL || options->by[0] == '\0')
+		USAGE_ERROR("command \"shard\" needs --by");
+	if (options->shards != NULL && text_number(options->shards) < 1)
+		USAGE_ERROR("option --shards needs a positive number, not \"%s\"", options->shards);
+	if (options->tables != NULL && (options->tables = text_name_array(options->tables)) == NULL)
+		USAGE_ERROR("option --tables needs names that are separated by commas");
+}
+
 static void validate_options(const Command *command, Options *options)
 {
 	for (int i = 0; i < COUNT(option_table); i++)
@@ -300,6 +316,8 @@ static void validate_options(const Command *command, Options *options)
 		USAGE_ERROR("command \"upgrade\" needs --pgdata and --new-bindir");
 	if (options->check != NULL && options->cancel != NULL)
 		USAGE_ERROR("options --check and --cancel cannot be used together");
+	if (command->bit == SHARD)
+		validate_shard_options(options);
 	options->timeout_seconds =
 		options->timeout != NULL ? text_number(options->timeout) : command->default_timeout_seconds;
 }

@@ -36,6 +36,7 @@ typedef struct Server
 	char *database;
 
 	/* What server_open() found. */
+	char *named_database; /* the one that the user has asked for, or NULL */
 	bool has_library;
 	char *home;		 /* the name of the home database */
 	bool is_at_home; /* false if the home database does not exist */
@@ -129,6 +130,8 @@ typedef struct Operation
  * is set as by server_value().
  */
 extern bool server_run(Server *server, Operation operation, char **value);
+/* The same, but return the result as server_query() does. */
+extern PGresult *server_execute(Server *server, const Operation *operation);
 
 /*
  * Repeat a query until its first column is null. Until then, that column says what is missing. If

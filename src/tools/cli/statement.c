@@ -96,7 +96,7 @@ static void show_progress(Server *observer, const Operation *operation, char **p
 	*progress = text;
 }
 
-static PGresult *execute(Server *server, const Operation *operation)
+PGresult *server_execute(Server *server, const Operation *operation)
 {
 	Server observer;
 	PGresult *result = NULL;
@@ -162,7 +162,7 @@ PGresult *server_query(Server *server, const char *sql, Parameters parameters)
 {
 	Operation query = {sql, parameters, .deadline = deadline_after(QUERY_SECONDS)};
 
-	return execute(server, &query);
+	return server_execute(server, &query);
 }
 
 static bool take_value(PGresult *result, char **value)
@@ -192,7 +192,7 @@ bool server_test(Server *server, const char *sql, Parameters parameters, bool *a
 
 bool server_run(Server *server, Operation operation, char **value)
 {
-	return take_value(execute(server, &operation), value);
+	return take_value(server_execute(server, &operation), value);
 }
 
 /* Whether a failed query of server_wait() would fail again: it lacks a privilege or an object. */

@@ -17,7 +17,7 @@
 #include "state/member/damage.h"
 #include "locks/waiting.h"
 #include "scale/moves/moves.h"
-#include "scale/moves/split_plan.h"
+#include "scale/remote/group_sizes.h"
 #include "scale/remote/bundle.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
@@ -46,7 +46,7 @@ static const RemoteHandler handlers[REMOTE_SERVICES] = {
 	[REMOTE_SERVICE_MAINTENANCE] = analyze_serve,
 	[REMOTE_SERVICE_COPY] = moves_serve_copy,
 	[REMOTE_SERVICE_FRAGMENT] = fragments_serve,
-	[REMOTE_SERVICE_SIZES] = split_plan_serve_sizes,
+	[REMOTE_SERVICE_SIZES] = group_sizes_serve,
 	[REMOTE_SERVICE_FAILOVER] = branch_failover_serve,
 	[REMOTE_SERVICE_TABLE_LOCK] = storage_serve_table_locks,
 	[REMOTE_SERVICE_RELATION_SIZE] = sizes_serve,

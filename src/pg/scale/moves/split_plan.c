@@ -3,23 +3,19 @@
  *
  * The tables form *sets* that must not be separated, because the transactions and joins that use them
  * together would then span groups: shards with the same modulus and remainder, and unsharded tables
- * that foreign keys connect. From the largest set down, each goes to the lighter side.
+ * that foreign keys or a placed schema connect. From the largest set down, each goes to the lighter
+ * side.
  */
 #include "split_plan.h"
 
 #include "moves_internal.h"
-#include "scale/remote/protocol.h"
-#include "scale/remote/remote.h"
-#include "state/replica/replicas.h"
+#include "ddl/place_schema.h"
+#include "scale/remote/group_sizes.h"
 #include "util/catalog_scan.h"
 
-#include "access/table.h"
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
-#include "libpq/pqformat.h"
-#include "storage/lmgr.h"
 #include "utils/builtins.h"
-#include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
@@ -28,72 +24,11 @@ typedef struct SplitTable
 	Oid relid;
 	int modulus; /* 0: it is not a shard */
 	int remainder;
+	Oid schema;				/* only of an unsharded table whose schema is placed in the group */
 	uint64 bytes;			/* of the whole set, once it is its first table */
 	struct SplitTable *set; /* the first table of its set */
 	bool moves;				/* valid in the first table */
 } SplitTable;
-
-/* ---- sizes ---- */
-
-/* Returns 0 for a table that has been dropped. */
-static uint64 local_bytes(Oid relid)
-{
-	LOCAL_FCINFO(call, 1);
-	Datum bytes;
-
-	InitFunctionCallInfoData(*call, NULL, 1, InvalidOid, NULL, NULL);
-	call->args[0] = (NullableDatum){.value = ObjectIdGetDatum(relid)};
-	bytes = pg_total_relation_size(call);
-	return call->isnull ? 0 : (uint64) DatumGetInt64(bytes);
-}
-
-void split_plan_serve_sizes(StringInfo request, StringInfo reply)
-{
-	while (request->cursor < request->len)
-	{
-		Oid relid = protocol_get_table(request, AccessShareLock);
-
-		pq_sendint64(reply, local_bytes(relid));
-		if (OidIsValid(relid))
-			UnlockRelationOid(relid, AccessShareLock);
-	}
-}
-
-static void fetch_sizes(NdGroupId group, const List *tables)
-{
-	List *asked = NIL;
-	StringInfoData request;
-	StringInfo reply;
-	ListCell *cell;
-
-	initStringInfo(&request);
-	foreach (cell, tables)
-	{
-		Relation rel = try_table_open(((SplitTable *) lfirst(cell))->relid, AccessShareLock);
-
-		if (rel == NULL)
-			continue;
-		protocol_put_table(&request, rel);
-		table_close(rel, AccessShareLock);
-		asked = lappend(asked, lfirst(cell));
-	}
-	reply = remote_call(group, REMOTE_SERVICE_SIZES, &request, false);
-	foreach (cell, asked)
-		((SplitTable *) lfirst(cell))->bytes = (uint64) pq_getmsgint64(reply);
-}
-
-static void measure_tables(NdGroupId group, const List *tables)
-{
-	ListCell *cell;
-
-	if (replicas_group_is_remote(group))
-	{
-		fetch_sizes(group, tables);
-		return;
-	}
-	foreach (cell, tables)
-		((SplitTable *) lfirst(cell))->bytes = local_bytes(((SplitTable *) lfirst(cell))->relid);
-}
 
 /* ---- sets ---- */
 
@@ -139,7 +74,7 @@ static void unite_sets(const List *tables, const SplitTable *a, const SplitTable
 			((SplitTable *) lfirst(cell))->set = first;
 }
 
-static void join_colocated_shards(const List *tables, SplitTable *shard)
+static void join_colocated(const List *tables, SplitTable *table)
 {
 	ListCell *cell;
 
@@ -147,9 +82,10 @@ static void join_colocated_shards(const List *tables, SplitTable *shard)
 	{
 		SplitTable *other = lfirst(cell);
 
-		if (other->modulus == shard->modulus && other->remainder == shard->remainder)
+		if (other->modulus == table->modulus && other->remainder == table->remainder &&
+			other->schema == table->schema)
 		{
-			shard->set = other;
+			table->set = other;
 			return;
 		}
 	}
@@ -183,7 +119,7 @@ static void follow_foreign_keys(const List *tables)
 	catalog_scan_end(scan);
 }
 
-static List *describe_tables(const List *relids)
+static List *describe_tables(NdGroupId group, const List *relids)
 {
 	List *tables = NIL;
 	ListCell *cell;
@@ -196,8 +132,10 @@ static List *describe_tables(const List *relids)
 		table->set = table;
 		find_shard_number(table);
 		tables = lappend(tables, table);
-		if (table->modulus != 0)
-			join_colocated_shards(tables, table);
+		if (table->modulus == 0 && place_schema_group(get_rel_namespace(table->relid)) == group)
+			table->schema = get_rel_namespace(table->relid);
+		if (table->modulus != 0 || OidIsValid(table->schema))
+			join_colocated(tables, table);
 	}
 	follow_foreign_keys(tables);
 	return tables;
@@ -254,12 +192,14 @@ static void refuse_indivisible(NdGroupId group, const List *tables)
 SplitPlan split_plan_make(NdGroupId group)
 {
 	SplitPlan plan = {.tables = moves__group_tables(group)};
-	List *tables = describe_tables(plan.tables);
+	List *tables = describe_tables(group, plan.tables);
+	const uint64 *bytes = group_sizes_of_tables(group, plan.tables);
 	int surplus = 0; /* the sets that stay, less those that move */
 	List *sets;
 	ListCell *cell;
 
-	measure_tables(group, tables);
+	foreach (cell, tables)
+		((SplitTable *) lfirst(cell))->bytes = bytes[foreach_current_index(cell)];
 	sets = list_sets(tables);
 	if (list_length(sets) < 2)
 		refuse_indivisible(group, tables);
@@ -273,8 +213,14 @@ SplitPlan split_plan_make(NdGroupId group)
 		surplus += set->moves ? -1 : 1;
 	}
 	foreach (cell, tables)
-		if (((SplitTable *) lfirst(cell))->set->moves)
-			plan.moved = lappend_oid(plan.moved, ((SplitTable *) lfirst(cell))->relid);
+	{
+		const SplitTable *table = lfirst(cell);
+
+		if (table->set->moves)
+			plan.moved = lappend_oid(plan.moved, table->relid);
+		if (table->set->moves && OidIsValid(table->schema))
+			plan.moved_schemas = list_append_unique_oid(plan.moved_schemas, table->schema);
+	}
 	return plan;
 }
 

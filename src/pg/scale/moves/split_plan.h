@@ -6,13 +6,13 @@
 
 #include "nodedb.h"
 
-#include "lib/stringinfo.h"
 #include "nodes/pg_list.h"
 
 typedef struct SplitPlan
 {
 	List *tables; /* the OIDs of all tables of the group in this database, ascending */
 	List *moved;  /* those that go to the new group */
+	List *moved_schemas;
 	uint64 kept_bytes;
 	uint64 moved_bytes;
 } SplitPlan;
@@ -21,7 +21,5 @@ typedef struct SplitPlan
 extern SplitPlan split_plan_make(NdGroupId group);
 /* Whether the group still has exactly the plan's tables. */
 extern bool split_plan_is_current(const SplitPlan *plan, NdGroupId group);
-/* The branch's handler of REMOTE_SERVICE_SIZES. */
-extern void split_plan_serve_sizes(StringInfo request, StringInfo reply);
 
 #endif

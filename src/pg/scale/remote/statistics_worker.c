@@ -6,16 +6,18 @@
  * It starts in the home database when a request is queued, and visits the databases that have some.
  * Once every autovacuum_naptime it makes a *round* through all databases. For each remote table it
  * asks a replica for the current size, and for the column statistics if they differ from this
- * node's. Then it analyzes the parents that are due.
+ * node's. Then it analyzes the parents that are due. On the leader of group 0, a round ends with
+ * measuring the data groups.
  *
  * Invariants:
- * 1. The worker keeps no state and changes only this node's statistics, so it can end at any time.
+ * 1. The worker keeps no state and changes only statistics, so it can end at any time.
  * 2. Each table has its own transaction. A table that is locked, has no reachable replica or causes
  *    an error is skipped until the next round. A request is retried unless its error is permanent.
  * 3. The worker gives up a table within three YIELD_CHECK_MS if another process waits for its lock.
  */
 #include "statistics.h"
 
+#include "group_sizes.h"
 #include "state/member/databases.h"
 #include "placement.h"
 #include "state/replica/analyze_requests.h"
@@ -312,6 +314,8 @@ void nodedb_statistics_main(Oid database, MemoryContext context)
 	pgstat_report_activity(STATE_IDLE, NULL);
 	foreach (cell, databases)
 		visit_database(lfirst_oid(cell), is_round);
+	if (is_round && database == DATABASE_ID_HOME)
+		(void) try_task(group_sizes_record_if_leader, NULL, context);
 }
 
 /* ---- starting it: the lease worker ---- */
