@@ -4,7 +4,7 @@
 Node 4 stores group 4 and lacks groups 2 and 3, so its sessions use both local and remote shards.
 """
 from harness import equal, fails, fixture, long_test, main, setup, test
-from lock_sessions import Sessions
+from lock_sessions import Load, Sessions
 import global_keys
 import replicas
 
@@ -64,6 +64,33 @@ def an_older_snapshot_keeps_its_rows(c):
         equal(reader.run("SELECT t FROM bill WHERE id = 2 ORDER BY t"), [("2",), ("3",)])
         fails("40001", reader.run, "INSERT INTO bill VALUES (9, 2) ON CONFLICT DO NOTHING")
         fails("40001", writer.run, "INSERT INTO bill VALUES (9, 2)")
+
+
+@test
+def a_local_row_needs_no_cluster_snapshot_unless_it_moves(c):
+    c.execute(1, global_keys.RESET)
+    with Sessions(c) as sessions:
+        reader, mover = sessions.on(HERE), sessions.on(HERE)
+        reader.run("SET plan_cache_mode = force_generic_plan;"
+                   "PREPARE one AS SELECT t FROM bill WHERE id = $1;"
+                   "SET nodedb.stop_at = 'snapshot-taken'")
+        equal(reader.run("EXECUTE one (2)"), [("2",)])
+        reader.run("RESET nodedb.stop_at")
+        mover.run("BEGIN; UPDATE bill SET t = 1 WHERE id = 2; LOCK bill_2")
+        reader.wait_for(mover, "EXECUTE one (2)")
+        mover.run("COMMIT")
+        equal(reader.result(), [("1",)])
+
+
+@test
+def concurrent_upserts_neither_fail_nor_get_lost(c):
+    c.execute(1, global_keys.RESET + "; CREATE SEQUENCE turn; CREATE ROLE app;"
+              "GRANT ALL ON bill, turn TO app")
+    with Load(c, (1, 2, HERE, HERE), """SET ROLE app;
+            INSERT INTO bill VALUES (100 + nextval('turn') / 4, random() * 9, 1)
+            ON CONFLICT (id) DO UPDATE SET n = bill.n + 1""") as load:
+        load.advance(15)
+    equal(int(c.value(1, "SELECT sum(n) FROM bill")), sum(load.commits))
 
 
 @test

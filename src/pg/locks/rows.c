@@ -326,6 +326,17 @@ static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 	(void) lock_acquire(&wanted, &number);
 }
 
+/* The lock in group 1 then keeps the writers of one shard apart too. */
+static bool is_locked_globally(Relation rel, const KeyIndex *index)
+{
+	ListCell *cell;
+
+	foreach (cell, global_keys_of_shard(rel))
+		if (((ShardKey *) lfirst(cell))->index->indexoid == index->indexoid)
+			return !index->deferrable;
+	return false;
+}
+
 static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableSlot *next)
 {
 	LockSpec old = {.table = call->entry->hash, .mode = LOCKS_VALUE};
@@ -333,6 +344,8 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 	bool had;
 	bool has;
 
+	if (is_locked_globally(call->rel, index))
+		return;
 	if (index->evaluated && call->values != NULL && next != NULL &&
 		!old_values_differ(call->rel, index->atts, call->values, call->nulls, next->tts_values,
 						   next->tts_isnull))
@@ -356,6 +369,7 @@ static void lock_global_value(Relation shard, uint64 table_hash, uint64 value)
 	LockSpec spec = {.table = table_hash, .key = value, .mode = LOCKS_VALUE, .flags = LOCKS_REMOTE};
 
 	lock_value(shard, PLACEMENT_DEFAULT, &spec);
+	remote_require(PLACEMENT_DEFAULT, lock_acquire_global_index());
 }
 
 static void lock_global_values(const RowCall *call, const ShardKey *part, TupleTableSlot *next)

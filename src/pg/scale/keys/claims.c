@@ -23,8 +23,8 @@
 #include "scale/remote/insert_batch.h"
 #include "session/commit_internal.h"
 #include "session/read_internal.h"
-#include "stop_event.h"
 #include "util/monotonic.h"
+#include "util/planted_bugs.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -337,7 +337,8 @@ static void count_claim(Gate *gate, const Claim *claim)
 static void certify_key(uint64 hash, uint8 write_mode, uint8 read_mode)
 {
 	writeset_default_group_key(hash, write_mode);
-	parts_add_search(hash, read_mode, state.base);
+	if (remote_bug != REMOTE_BUG_STALE_PROBE)
+		parts_add_search(hash, read_mode, state.base);
 }
 
 static void certify_claim(Gate *gate, const Claim *claim)
@@ -380,7 +381,6 @@ static void prepare_commit(void)
 		check_claims(state.checked);
 		PopActiveSnapshot();
 	}
-	STOP_EVENT("keys-checked");
 	visit_claims(&gates, certify_claim);
 	foreach (cell, gates)
 	{

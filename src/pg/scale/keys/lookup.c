@@ -5,6 +5,9 @@
  * RowExpr of the key's values, with the index in the place of the type. Before the shard plan is chosen,
  * the statement gets its snapshot, and the shards are searched under that.
  *
+ * With a replication factor that takes a cluster snapshot. A read therefore first *guesses* a local
+ * shard that has the value, starts as a statement on that shard, and then looks at it again.
+ *
  * Invariants:
  * 1. A plan starts only if, under its snapshot, no shard that it leaves out has the value.
  * 2. In any doubt, the statement reads all shards.
@@ -28,6 +31,7 @@
 #include "access/table.h"
 #include "catalog/pg_opfamily.h"
 #include "catalog/pg_type.h"
+#include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -44,7 +48,7 @@ typedef struct Lookup
 {
 	KeySearch *search;
 	int remainder;
-	Snapshot snapshot; /* a copy of the one that was searched */
+	Snapshot snapshot; /* a copy of the one that was searched; NULL for a guess */
 } Lookup;
 
 /* A query that is being started. */
@@ -269,6 +273,17 @@ static void give_up_snapshot(Start *start)
 		read_view_let_go(view, start->query);
 }
 
+/* A change of one row may run again under a newer snapshot (session/read_change.c). */
+static bool may_guess(const Start *start)
+{
+	QueryDesc *query = start->query;
+
+	return !start->has_snapshot && read_view_is_needed() && !IsolationUsesXactSnapshot() &&
+		   query->plannedstmt->resultRelations == NIL && query->operation == CMD_SELECT &&
+		   (query->plannedstmt->rowMarks == NIL || InNoForceRLSOperation()) &&
+		   read_view_of(query->snapshot) == NULL && read_is_renewable(query);
+}
+
 static int look_up(Start *start, KeySearch *search)
 {
 	Lookup *lookup;
@@ -284,15 +299,23 @@ static int look_up(Start *start, KeySearch *search)
 	}
 	if (!may_search(start))
 		return TENANT_IS_UNKNOWN;
+	session_announce();
+	lookup = palloc0(sizeof(Lookup));
+	lookup->search = search;
+	/* A snapshot without a view shows only local shards. */
+	if (may_guess(start) &&
+		(lookup->remainder = search_shards(search, start->query->snapshot)) >= 0)
+	{
+		start->lookups = lappend(start->lookups, lookup);
+		return lookup->remainder;
+	}
 	if (!start->has_snapshot)
 	{
-		session_announce();
 		read_before_any_plan(start->query);
 		start->has_snapshot = true;
 	}
 	if (read_again_due(start->query) || read_gaps_are_possible())
 		return TENANT_IS_UNKNOWN;
-	lookup = palloc(sizeof(Lookup));
 	*lookup = (Lookup){search, search_shards(search, start->query->snapshot),
 					   read_snapshot_copy(start->query->snapshot, start->memory)};
 	if (lookup->remainder == TENANT_IS_UNKNOWN && start->lookups == NIL)
@@ -320,44 +343,62 @@ static int locate_key(const RowExpr *choice, ParamListInfo params)
 	return remainder;
 }
 
-/* Invariant 1, in case a later hook has given the query yet another snapshot. */
-static void check_lookup(const Lookup *lookup, Snapshot snapshot)
+/* Invariant 1, after a guess, or if a later hook has given the query yet another snapshot. */
+static bool lookup_holds(const Lookup *lookup, Snapshot snapshot)
 {
 	int remainder;
 
 	if (lookup->remainder == TENANT_IS_UNKNOWN ||
-		(read_view_of(snapshot) == read_view_of(lookup->snapshot) &&
+		(lookup->snapshot != NULL && read_view_of(snapshot) == read_view_of(lookup->snapshot) &&
 		 !read_snapshot_shows_more(snapshot, lookup->snapshot)))
-		return;
+		return true;
+	lookup->search->first_shard = lookup->search->hits[0].shards[0];
 	remainder = search_shards(lookup->search, snapshot);
-	if (remainder != lookup->remainder && remainder != TENANT_IS_NULL)
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-						errmsg("could not serialize access due to concurrent update"),
-						errdetail("A row of table \"%s\" has moved to another shard.",
-								  get_rel_name(lookup->search->key->table)),
-						errhint("Retry the transaction.")));
+	return remainder == lookup->remainder ||
+		   (remainder == TENANT_IS_NULL && lookup->snapshot != NULL);
 }
 
-void key_lookup_executor_start(QueryDesc *query, const ExecutorCall *call)
+/* Returns false if the plan that has started lacks a shard. */
+static bool start_plan(Start *start, const ExecutorCall *call)
 {
-	Start start = {.query = query, .flags = call->eflags, .parent = CurrentMemoryContext};
 	Start *outer = current;
-	ListCell *cell;
+	MemoryContext caller;
+	bool holds;
 
-	current = &start;
+	current = start;
 	PG_TRY();
 	{
-		executor_next(query, call);
+		executor_next(start->query, call);
 	}
 	PG_FINALLY();
 	{
 		current = outer;
 	}
 	PG_END_TRY();
-	foreach (cell, start.lookups)
-		check_lookup(lfirst(cell), query->snapshot);
-	if (start.memory != NULL)
-		MemoryContextDelete(start.memory);
+	if (start->memory == NULL)
+		return true;
+	caller = MemoryContextSwitchTo(start->memory);
+	holds = true;
+	for (int i = 0; holds && i < list_length(start->lookups) && !read_again_due(start->query); i++)
+		holds = lookup_holds(list_nth(start->lookups, i), start->query->snapshot);
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(start->memory);
+	return holds;
+}
+
+void key_lookup_executor_start(QueryDesc *query, const ExecutorCall *call)
+{
+	Start start = {.query = query, .flags = call->eflags, .parent = CurrentMemoryContext};
+
+	if (start_plan(&start, call))
+		return;
+	/* ExecutorFinish() would run data-modifying WITH queries. */
+	if ((query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS) == 0)
+		AfterTriggerEndQuery(query->estate);
+	query->estate->es_finished = true;
+	executor_next_phase(query, call, EXECUTOR_END);
+	start = (Start){.query = query, .has_given_up = true, .parent = CurrentMemoryContext};
+	(void) start_plan(&start, call);
 }
 
 void key_lookup_init(void)

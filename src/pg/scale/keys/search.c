@@ -208,8 +208,9 @@ static List *search_here(KeySearch *search, Snapshot snapshot, bool stops_early)
 
 	search->hits = palloc0(search->count * sizeof(KeyHit));
 	search->is_complete = true;
-	for (int i = 0; i < key->shard_count; i++)
+	for (int done = 0; done < key->shard_count; done++)
 	{
+		int i = (search->first_shard + done) % key->shard_count;
 		Relation shard;
 
 		if (!OidIsValid(key->shard_indexes[i]))

@@ -28,6 +28,7 @@ typedef struct KeySearch
 	GlobalKey *key;
 	int count;
 	StringInfoData values;
+	int first_shard; /* the position at which the search begins */
 
 	/* The results. */
 	KeyHit *hits;
