@@ -166,7 +166,7 @@ def a_lost_lock_gives_no_stale_result(c):
     orphan = Scenario(SKIP_LOCKS + "; DELETE FROM parent WHERE id = 1", ADD % 1)
     locked = orphan._replace(first=LOCK)
     equal(on_follower(c, locked, "no_confirmation")[0], [("2",)])
-    for scenario in orphan, locked:
+    for scenario in orphan, locked, orphan._replace(first="BEGIN; " + REFILL):
         equal(on_follower(c, scenario)[0] in ("40001", "23503"), True, str(scenario))
     compare(c, orphan._replace(first="BEGIN; SAVEPOINT s"),
             orphan._replace(first="SET nodedb.read_consistency = fenced; BEGIN"))

@@ -280,6 +280,27 @@ def a_lost_lock_gives_no_stale_result(c):
             fails("40001", session.execute, statement)
 
 
+@test
+def a_probe_does_not_need_the_snapshot_of_its_statement(c):
+    """The statement has finished reading when it loses the branch that has its snapshot."""
+    c.execute(1, RESET)
+    with c.connect(HERE) as session, c.connect(HERE) as holder:
+        holder.execute("SELECT pg_advisory_lock(1)")
+        session.execute("BEGIN")
+        session.send("INSERT INTO child SELECT 1, length(pg_advisory_xact_lock(id)::text), id"
+                     " FROM (SELECT sum(id)::int AS id FROM parent WHERE t = 1 AND id = 1) p")
+        poll("the wait", lambda: c.value(
+            HERE, "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1",
+            session.pid) == "Lock")
+        end = ("SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+               " WHERE application_name LIKE 'node %, pid ' || $1")
+        equal([row for node in REPLICAS for row in c.execute(node, end, session.pid)], [("t",)])
+        holder.execute("SELECT pg_advisory_unlock(1)")
+        session.result()
+        session.execute("COMMIT")
+    equal(c.value(1, "SELECT count(*) FROM child"), "1")
+
+
 def upsert_behind_another(c, setting, meanwhile=lambda session: None):
     """The upsert has probed all its keys when the other transaction changes the later ones."""
     c.execute(1, "DELETE FROM tally; INSERT INTO tally VALUES (1, 2, 1), (1, 3, 1), (1, 5, 1)")

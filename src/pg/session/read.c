@@ -586,6 +586,7 @@ void
 read_before_executor(QueryDesc *query)
 {
 	read_own_starting(query);
+	(void) read_parent_runs_early(query);	/* forget a check at this address that failed to start */
 	before_executor(query, false);
 }
 

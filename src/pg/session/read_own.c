@@ -15,8 +15,11 @@
  * 1. No value of the row is returned until a round has ended that began after the client sent the
  *    statement that changed the row.
  * 2. The change found the row, and cannot be undone without aborting the transaction.
+ * 3. A foreign key's query does not take this shortcut, so it notices a lost lock (read_parent.c).
  */
 #include "read_internal.h"
+
+#include "foreign_key_query.h"
 
 #include "capture/row.h"
 #include "state/commit/read_index.h"
@@ -118,6 +121,8 @@ static bool reads_the_row(const QueryDesc *query)
 
 bool read_own_suffices(const QueryDesc *query)
 {
+	if (foreign_key_query(query->plannedstmt, query->estate) != FOREIGN_KEY_NONE)
+		return false;
 	if (!own.found || own.lxid != pg_lxid(MyProc) || !reads_the_row(query))
 		return false;
 	own.read = true;

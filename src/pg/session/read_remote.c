@@ -22,6 +22,7 @@
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "tcop/pquery.h"
+#include "utils/snapmgr.h"
 
 static void send_header(StringInfo out, ViewKind kind, uint32 id)
 {
@@ -90,24 +91,13 @@ static void encode_node_view(StringInfo out, ReadView *view, NdNodeId node)
 		send_wait(out, read_order_choose(view->groups, node, view->demand), node, view->groups);
 }
 
-static void encode_view(StringInfo out, NdGroupId group, ReadView *view)
+/* The branch waits as it would for `view`, which may be NULL, but needs no earlier snapshot. */
+static void encode_passing_view(StringInfo out, NdGroupId group, const ReadView *view)
 {
 	ReadMode mode = READ_MODE_ROUND;
-	Bitmapset *one;
-	NdNodeId node;
+	NdNodeId node = remote_place(group);
+	Bitmapset *one = bms_make_singleton((int) group);
 
-	if (view != NULL && read_view_includes(view, group))
-	{
-		read_view_check(view, group);
-		if (view->cluster != NULL)
-			encode_cluster_view(out, view, group);
-		else
-			encode_node_view(out, view, remote_place(group));
-		return;
-	}
-	/* An INSERT looks for duplicates in shards that its plan does not name. */
-	node = remote_place(group);
-	one = bms_make_singleton((int) group);
 	read_order_note_node(node);
 	if (view != NULL)
 	{
@@ -122,9 +112,29 @@ static void encode_view(StringInfo out, NdGroupId group, ReadView *view)
 	bms_free(one);
 }
 
+static void encode_view(StringInfo out, NdGroupId group, ReadView *view)
+{
+	/* An INSERT looks for duplicates in shards that its plan does not name. */
+	if (view == NULL || !read_view_includes(view, group))
+	{
+		encode_passing_view(out, group, view);
+		return;
+	}
+	read_view_check(view, group);
+	if (view->cluster != NULL)
+		encode_cluster_view(out, view, group);
+	else
+		encode_node_view(out, view, remote_place(group));
+}
+
 static void encode_snapshot(StringInfo request, NdGroupId group, Snapshot snapshot)
 {
-	encode_view(request, group, read_view_of(snapshot));
+	/* The statement's own snapshot may be too old by now, or lost with a branch. */
+	if (snapshot == &remote_view_current_rows)
+		encode_passing_view(request, group,
+							ActiveSnapshotSet() ? read_view_of(GetActiveSnapshot()) : NULL);
+	else
+		encode_view(request, group, read_view_of(snapshot));
 }
 
 /* Every node has group 1. */

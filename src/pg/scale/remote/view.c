@@ -25,17 +25,20 @@ void remote_view_encode(StringInfo request, NdGroupId group, Snapshot snapshot)
 void remote_view_put_snapshot(StringInfo out, NdGroupId group, Snapshot snapshot)
 {
 	Snapshot view = snapshot;
+	bool has_view;
 
 	pq_sendbyte(out, snapshot != NULL);
 	if (snapshot == NULL)
 		return;
-	if ((snapshot->snapshot_type == SNAPSHOT_DIRTY || snapshot == &remote_view_current_rows) &&
-		ActiveSnapshotSet() && !IsolationUsesXactSnapshot())
+	if (snapshot->snapshot_type == SNAPSHOT_DIRTY && ActiveSnapshotSet() &&
+		!IsolationUsesXactSnapshot())
 		view = GetActiveSnapshot();
+	has_view = view->snapshot_type == SNAPSHOT_MVCC ||
+			   (view == &remote_view_current_rows && !IsolationUsesXactSnapshot());
 	pq_sendbyte(out, snapshot->snapshot_type);
 	pq_sendint32(out, snapshot->curcid);
-	pq_sendbyte(out, view->snapshot_type == SNAPSHOT_MVCC);
-	if (view->snapshot_type == SNAPSHOT_MVCC)
+	pq_sendbyte(out, has_view);
+	if (has_view)
 		remote_view_encode(out, group, view);
 }
 
