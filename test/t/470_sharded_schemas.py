@@ -4,11 +4,14 @@
 The sessions run on node 1, which holds half of the shards. A node-local database with the same
 tables, unsharded, gives the right results, errors and catalog listings.
 """
+import concurrent.futures
 import contextlib
 import os
 import subprocess
+import threading
 
-from harness import Error, equal, fails, fixture, main, setup, test
+from harness import (Cluster, Error, equal, fails, fixture, long_test, main, poll, same_everywhere,
+                     setup, test)
 from scenario import same_schema
 from cluster import BIN
 import replicas
@@ -17,6 +20,8 @@ import untidy
 setup(nodes=2, factor=1, init_options="data_groups => 3", conf=["nodedb.auto_rebalance = off"])
 TENANTS = (1, 3)  # in different groups
 HERE = "current_schema()::regnamespace"
+LAYOUT = ("SELECT pg_get_expr(relpartbound, oid), nodedb.table_group(oid) FROM pg_inherits"
+          " JOIN pg_class ON oid = inhrelid WHERE inhparent = $1::regclass ORDER BY 1")
 LISTINGS = (
     "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()",
     "SELECT tablename, indexname FROM pg_indexes WHERE schemaname = current_schema()",
@@ -221,10 +226,10 @@ def exclusion_constraints_contain_the_distribution_column(c):
         fails("0A000", p.sharded.execute, "ALTER TABLE stay ADD EXCLUDE (n WITH =)")
         p.fail("23P01", "ALTER TABLE stay ADD EXCLUDE (t WITH =)")
         p.run("ALTER TABLE stay ADD EXCLUDE (t WITH =, abs(n) WITH =) WHERE (n <> 0) DEFERRABLE")
-        for step in (lambda: dump_and_restore(c, "booked"),
-                     lambda: p.sharded.execute("SELECT nodedb.change_shard_count('stay', 3)"),
-                     lambda: p.sharded.execute("SELECT nodedb.undistribute_table('stay')")):
-            step()
+        dump_and_restore(c, "booked")
+        for call in None, "change_shard_count('stay', 3, false)", "undistribute_table('stay')":
+            if call:
+                p.sharded.execute("SELECT nodedb." + call)
             for t in TENANTS:
                 p.fail("23P01", f"INSERT INTO stay VALUES ({t}, '[2,3)')",
                        f"INSERT INTO stay VALUES ({t}, '[8,9)', -1)")
@@ -287,15 +292,18 @@ def time_partitions_are_sharded_now_and_later(c):
               "UPDATE log SET day = '2026-04-02' WHERE day = '2026-02-02'", fill("log", 2))
         equal([p.groups(table) for table in ("jan", "feb", "mar", "apr")], [2] * 4)
         p.run("ALTER TABLE log DETACH PARTITION feb", "TABLE feb", "DROP TABLE feb")
-        for call in "change_shard_count('log', 3)", "undistribute_table('log')":
+        p.sharded.execute("SET nodedb.shard_online_size = 0")
+        for number, call in ((6, "change_shard_count('log', 3, false)"),
+                             (7, "undistribute_table('log')")):
             p.sharded.execute("SELECT nodedb." + call)
+            p.run(f"CREATE TABLE m{number} PARTITION OF log {month(number)}")
+            equal(*(p.sharded.execute(LAYOUT, table) for table in ("jan", f"m{number}")))
             p.run("TABLE log", "SELECT * FROM log JOIN firm USING (t) WHERE t = 3")
             p.fail("23505", "INSERT INTO log VALUES (3, 3, '2026-03-02')")
             p.fail("23503", "INSERT INTO log VALUES (2, 2, '2026-01-02')", fill("note", 5),
                    "DELETE FROM firm WHERE t = 3")
             fails("23503", p.sharded.execute, "DELETE FROM jan")
-        p.run(f"CREATE TABLE may PARTITION OF log {month(5)}",
-              "SELECT * FROM pg_partition_tree('log')")
+        p.run("SELECT * FROM pg_partition_tree('log')")
     same_schema(c)
 
 
@@ -314,6 +322,72 @@ def a_table_without_partitions_remembers_its_layout(c):
               f"DO $$BEGIN CREATE TABLE feb PARTITION OF log {month(2)}; END$$",
               "ALTER TABLE log RENAME tenant TO t", fill("log", 2))
         equal(p.groups("feb"), 2)
+
+
+@test
+def time_partitions_have_keys_without_the_distribution_column(c):
+    with schema(c, "keyed", f"""
+            CREATE TABLE log (t int, id int, day date, n int, PRIMARY KEY (id, day))
+                PARTITION BY RANGE (day);
+            CREATE TABLE jan PARTITION OF log {month(1)}; {fill('log', 1)};
+            CREATE TABLE note (id int, day date,
+                FOREIGN KEY (id, day) REFERENCES log ON DELETE CASCADE)""") as p:
+        p.shard("log")
+        p.run(f"CREATE TABLE feb PARTITION OF log {month(2)}; {fill('log', 2)}",
+              "UPDATE log SET n = 0 WHERE day = '2026-02-02'")
+        fails("23505", p.sharded.execute, "ALTER TABLE log ADD UNIQUE (n, day)")
+        p.run("UPDATE log SET n = id", "CREATE UNIQUE INDEX CONCURRENTLY once ON feb (n)",
+              "ALTER TABLE feb ADD UNIQUE USING INDEX once", "ALTER TABLE log ADD UNIQUE (n, day)")
+        dump_and_restore(c, "keyed")
+        p.fail("23505", "INSERT INTO log VALUES (1, 3, '2026-02-02')",
+               "INSERT INTO feb VALUES (3, 9, '2026-02-09', 1)",
+               "UPDATE jan SET id = 1 WHERE t = 3")
+        p.run("INSERT INTO log VALUES (1, 3, '2026-02-02'), (3, 1, '2026-01-02'),"
+              " (1, 5, '2026-02-02') ON CONFLICT (id, day) DO UPDATE SET n = -log.n"
+              " RETURNING *",
+              "INSERT INTO feb VALUES (1, 3, '2026-02-02'), (3, 1, '2026-02-02'),"
+              " (3, 6, '2026-02-02') ON CONFLICT (id, day) DO UPDATE SET n = -feb.n"
+              " RETURNING *, xmax = 0",
+              "INSERT INTO note SELECT id, day FROM log", "DELETE FROM log WHERE id = 3",
+              "TABLE note", "SELECT * FROM log WHERE id = 1")
+
+
+@long_test
+def time_partitions_are_sharded_under_writes_while_a_node_is_down(_):
+    done, written = threading.Event(), []
+
+    def write(c):
+        with c.connect(2) as session:
+            while not done.is_set():
+                n = len(written)
+                session.execute(f"INSERT INTO log VALUES ({n}, {n}, '2026-{1 + n % 2}-02')")
+                written.append(n)
+
+    with Cluster(nodes=3, init_options="data_groups => 2", conf=["nodedb.shard_online_size = 0"]) \
+            as c, concurrent.futures.ThreadPoolExecutor() as pool:
+        c.execute(1, f"""
+            CREATE TABLE log (t int, id int, day date, PRIMARY KEY (id, day))
+                PARTITION BY RANGE (day);
+            CREATE TABLE jan PARTITION OF log {month(1)};
+            CREATE TABLE feb PARTITION OF log {month(2)}""")
+        c.kill(3)
+        writer = pool.submit(write, c)
+        try:
+            for sql in ("SELECT nodedb.create_distributed_table('log', 't', 2)",
+                        "SELECT nodedb.change_shard_count('log', 3)",
+                        f"CREATE TABLE mar PARTITION OF log {month(3)}",
+                        "ALTER TABLE jan SET (fillfactor = 80), ADD EXCLUDE (t WITH =)"):
+                wanted = len(written) + 3
+                poll("writes", lambda: writer.done() or len(written) > wanted)
+                c.execute(1, sql)
+        finally:
+            done.set()
+        writer.result()
+        equal(c.log(2).count("switched to the prepared files"), 4)
+        c.start(3)
+        same_everywhere(c, "log", "jan_0", "feb_2", "mar_2")
+        same_schema(c)
+        equal(c.value(3, "SELECT count(*) FROM log"), str(len(written)))
 
 
 main()
