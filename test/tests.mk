@@ -329,6 +329,9 @@ bench-remote:
 	@test/bench/remote.py $(BENCH_ARGS)
 
 bench-scale:
+	@test/deps bench
+	@test/bench/capacity.py $(CAPACITY_ARGS)
+	@test/bench/run.py --without galera --append pgbench-1 pgbench-16 strong-reads tpcc
 	@test/bench/scale.py $(BENCH_ARGS)
 
 bench-several:

@@ -74,6 +74,13 @@ def pgbench_reads(lab: Lab) -> None:
         Case("pgbench -S, 16 clients, level `local`", level="local")])
 
 
+def strong_read_cost(lab: Lab) -> None:
+    compare(lab, "Strong and local reads", workloads.pgbench("select-only", lab.options.scale), 16,
+            [Case(f"pgbench -S, 16 clients at {place}, level `{level}`", (node,), level)
+             for node, place in enumerate(("the leader", "a follower"))
+             for level in ("strong", "local")], (Streaming, Nodedb))
+
+
 def read_levels(lab: Lab) -> None:
     compare(lab, "pgbench", workloads.pgbench("select-only", lab.options.scale), 16, [
         Case("pgbench -S, 16 clients at a follower", (1,)),
@@ -107,5 +114,7 @@ FURTHER = (
     Measurement("pgbench-nodes", "pgbench -N at a follower and over three nodes",
                 pgbench_elsewhere),
     Measurement("tls", "pgbench -N and -S, 16 clients, with and without TLS", tls_cost),
+    Measurement("strong-reads", "strong and local point reads, at the leader and at a follower",
+                strong_read_cost),
     Measurement("read-levels", "pgbench -S, 16 clients, with the other read consistency levels",
                 read_levels))

@@ -1,0 +1,136 @@
+#!/usr/bin/python3
+"""Estimate from CPU time how many plain servers a cluster equals (`make bench-scale`).
+
+README.md has the method. Run this as root, because it changes priorities, and on an idle machine.
+The interpreter is the system's, because that one finds Debian's matplotlib.
+"""
+import argparse
+import contextlib
+import os
+import statistics
+import sys
+import tempfile
+from typing import Callable
+
+sys.dont_write_bytecode = True
+from growth import chart, simulation, sites  # noqa: E402
+from growth.load import SERIAL_KINDS, Load, Sample  # noqa: E402
+from suite.results import markdown_table  # noqa: E402
+from suite.systems import Plain, Streaming  # noqa: E402
+import postgres  # noqa: E402
+
+WARM_UP = 3 * sites.SHARDS  # transactions of a client, after which it has used most shards
+PRIVATE_MB_MAX = 256
+
+
+def median(load: Load, figure: Callable[[Sample], float]) -> float:
+    return statistics.median(map(figure, load.samples))
+
+
+def all_nodes(sample: Sample) -> float:
+    return sum(sample.costs("node").values())
+
+
+def busiest_node(sample: Sample) -> float:
+    return max(sample.costs("node").values())
+
+
+def busiest_serial_thread(sample: Sample) -> float:
+    return max(sample.costs("tid", SERIAL_KINDS).values())
+
+
+def servers_equaled(cluster: Load, control: Load) -> list[float]:
+    """Return one estimate for each round."""
+    return [all_nodes(plain) / busiest_node(sample)
+            for sample, plain in zip(cluster.samples, control.samples)]
+
+
+def run_rounds(loads: list[Load], name: str, options: argparse.Namespace,
+               saturated: bool = False) -> None:
+    with contextlib.ExitStack() as stack:
+        for number, load in enumerate(loads, 1):
+            print(f"{name}: warming up system {number} of {len(loads)}", file=sys.stderr)
+            stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
+        for number in range(1, options.rounds + 1):
+            print(f"{name}: round {number} of {options.rounds}", file=sys.stderr)
+            for load in loads:
+                load.take_turn(options.seconds, saturated)
+    if max(sample.private_mb for load in loads for sample in load.samples) > PRIVATE_MB_MAX:
+        sys.exit(f"a process has used more than {PRIVATE_MB_MAX} MB of private memory")
+
+
+def describe(cluster: Load, control: Load) -> dict[str, str]:
+    def of_kind(kind: str) -> float:
+        return median(cluster, lambda sample: sample.costs("kind")[kind])
+
+    equaled = servers_equaled(cluster, control)
+    skew = median(cluster, lambda s: busiest_node(s) * len(cluster.servers) / all_nodes(s))
+    microseconds = {
+        "The control": median(control, all_nodes),
+        "All nodes": median(cluster, all_nodes),
+        "Their backends": of_kind("backend"),
+        "Their branches": of_kind("branch"),
+        "Their raft workers": of_kind("raft worker"),
+        "Their appliers": of_kind("applier"),
+        "The busiest node": median(cluster, busiest_node),
+        "The busiest raft worker": median(cluster, busiest_serial_thread)}
+    return {"Plain servers equaled (range of the rounds)":
+            f"{statistics.median(equaled):.2f} ({min(equaled):.2f} to {max(equaled):.2f})",
+            "The busiest node, relative to the average": f"{skew:.2f}",
+            **{f"{title}, µs": f"{value:,.0f}" for title, value in microseconds.items()},
+            "Private memory of the largest process, MB":
+            f"{max(sample.private_mb for sample in cluster.samples):.0f}"}
+
+
+def compare_sizes(pairs: dict[int, tuple[Load, Load]], name: str,
+                  options: argparse.Namespace) -> dict[int, list[float]]:
+    run_rounds([load for pair in pairs.values() for load in pair], name, options)
+    columns = [describe(*pair) for pair in pairs.values()]
+    print(markdown_table([f"For each {name}", *(f"{count} nodes" for count in pairs)],
+                         [[title, *(column[title] for column in columns)] for title in columns[0]]),
+          end="\n\n", flush=True)
+    return {count: servers_equaled(*pair) for count, pair in pairs.items()}
+
+
+def compare_leaders(leader: Load, primary: Load, options: argparse.Namespace) -> None:
+    run_rounds([leader, primary], "write", options, saturated=True)
+    ours, theirs = (median(load, busiest_serial_thread) for load in (leader, primary))
+    print(f"With {options.clients} clients at the leader, the busiest raft worker takes {ours:.0f}"
+          f" µs for a write, {ours / theirs:.2f} times a WAL sender's {theirs:.0f} µs. Its node"
+          f" takes {median(leader, busiest_node):.0f} µs.\n", flush=True)
+
+
+def measure(options: argparse.Namespace) -> dict[str, dict[int, list[float]]]:
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="nodedb-capacity-"))
+        os.chmod(folder, 0o755)
+        hardware = sites.real_hardware(folder)
+        clusters = {count: stack.enter_context(sites.nodedb(count)) for count in options.nodes}
+        if 3 in clusters:
+            with sites.postgresql(Streaming(f"{folder}/streaming", hardware)) as streaming:
+                compare_leaders(Load(clusters[3], 1), Load(streaming, 1), options)
+        plain = [stack.enter_context(sites.postgresql(Plain(f"{folder}/plain{i}", hardware)))[0]
+                 for i in range(max(options.nodes))]
+        return {name: compare_sizes({count: (Load(servers, count), Load(plain[:count], count))
+                                     for count, servers in clusters.items()}, name, options)
+                for name in sites.SCRIPTS}
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
+    parser.add_argument("--nodes", type=int, nargs="+", default=[3, 6, 9])
+    parser.add_argument("--clients", type=int, default=32, help="on each node")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=float, default=3, help="of each sample")
+    parser.add_argument("--chart", default=f"{postgres.BUILD}/capacity.svg", metavar="FILE")
+    options = parser.parse_args()
+    if os.geteuid() != 0:
+        parser.error("this benchmark must run as root")
+    messages = simulation.count_messages()
+    print(simulation.table(messages), end="\n\n", flush=True)
+    chart.draw(measure(options), messages, options.chart)
+    print("The chart is in", options.chart)
+
+
+if __name__ == "__main__":
+    main()
