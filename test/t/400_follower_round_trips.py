@@ -52,6 +52,8 @@ def distant_nodes(c):
                              secret uuid DEFAULT gen_random_uuid());
         CREATE TABLE tags (id smallint GENERATED ALWAYS AS IDENTITY (INCREMENT -3) PRIMARY KEY,
                            name text);
+        CREATE TABLE pages (id bigint PRIMARY KEY, hits int);
+        INSERT INTO pages SELECT generate_series(1, 3000), 0;
         INSERT INTO users SELECT generate_series(1, 1000);
         INSERT INTO products SELECT generate_series(1, 3000), 100""")
     preload = os.environ.get("LD_PRELOAD", "")
@@ -120,10 +122,10 @@ def an_insert_locks_all_its_values_with_nextval(c):
 @test
 def a_changed_row_is_read_without_a_round_trip(c):
     check_round_trips(c, [
-        ("SELECT stock FROM products WHERE id = {n} FOR UPDATE", 1),
-        ("UPDATE products SET stock = stock - 1 WHERE id = {n}", 1),
-        ("SELECT stock FROM products WHERE id = {n}", 0),
-        ("SELECT stock FROM products WHERE id = {n} + 1000", 1),
+        ("SELECT hits FROM pages WHERE id = {n} FOR UPDATE", 1),
+        ("UPDATE pages SET hits = hits + 1 WHERE id = {n}", 1),
+        ("SELECT hits FROM pages WHERE id = {n}", 0),
+        ("SELECT hits FROM pages WHERE id = {n} + 1000", 1),
         ("COMMIT", 2)])
 
 

@@ -163,6 +163,7 @@ def a_lost_lock_gives_no_stale_result(c):
     equal(on_follower(c, lost._replace(statement=REFILL + " AND stock = 0"))[0], "40001")
     reading = lost._replace(statement="SELECT stock FROM parent WHERE id = 1")
     equal(on_follower(c, reading)[0], "40001")
+    equal(on_follower(c, reading._replace(first="BEGIN; " + REFILL))[0], "40001")
     orphan = Scenario(SKIP_LOCKS + "; DELETE FROM parent WHERE id = 1", ADD % 1)
     locked = orphan._replace(first=LOCK)
     equal(on_follower(c, locked, "no_confirmation")[0], [("2",)])

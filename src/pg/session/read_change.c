@@ -127,7 +127,8 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	early.term = caught_up_leader_term(early.group);
 	if ((early.term == 0 && !IsTransactionBlock()) || !changes_one_row(query, relid, &key))
 		return false;
-	if (IsTransactionBlock())
+	/* A table with foreign keys is read back after a wait, which notices a lost lock. */
+	if (IsTransactionBlock() && !fires_triggers(relid, CMD_UNKNOWN))
 		read_own_begin(query, relid, &key, early.group, early.term);
 	if (early.term == 0)
 		return false;
