@@ -358,4 +358,18 @@ def shard_plans_survive_moves_and_resharding(c):
         equal(sums(pair[0]), wanted)
 
 
+@test
+def the_shards_share_one_copy_of_a_large_constant(c):
+    peak = r"SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\s*(\d+)')"
+    listed = "SELECT sum(v) FROM a WHERE %%s IN (%s)" % ",".join(map(str, range(0, 9000, 7)))
+    with sessions(c) as (sharded, plain):
+        for sql in listed % "v", listed % "t", listed % "id NOT", listed % "t = 7 AND id":
+            equal(sharded.value(sql), plain.value(sql))
+        before = int(sharded.value(peak))
+        sql = "SELECT count(*) FROM a WHERE v::text < repeat('5', 1000000)"
+        equal(sharded.value(sql), plain.value(sql))
+        megabytes = (int(sharded.value(peak)) - before) / 1024
+    equal(megabytes < 20, True, f"{megabytes:.0f} MB for a constant of 1 MB")
+
+
 main()

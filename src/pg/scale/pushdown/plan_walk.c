@@ -5,9 +5,12 @@
 
 #include "access/transam.h"
 #include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
 #include "nodes/parsenodes.h"
 #include "optimizer/tlist.h"
 #include "utils/lsyscache.h"
+
+#define LARGE_CONSTANT_BYTES 4096
 
 void plan_walk_ignore_object(PlanVisitor *visitor, ObjectKind kind, Oid *oid)
 {
@@ -433,4 +436,60 @@ TargetEntry *plan_walk_add_column(List **target_list, Expr *expression)
 	entry = makeTargetEntry(expression, (AttrNumber) (list_length(*target_list) + 1), NULL, false);
 	*target_list = lappend(*target_list, entry);
 	return entry;
+}
+
+/* ---- large constants ---- */
+
+typedef struct ConstantFinder
+{
+	PlanVisitor visitor;
+	List *constants;
+} ConstantFinder;
+
+bool plan_walk_is_large_constant(const Node *node)
+{
+	const Const *constant = (const Const *) node;
+
+	return IsA(node, Const) && !constant->constisnull && constant->constlen == -1 &&
+		   VARSIZE_ANY(DatumGetPointer(constant->constvalue)) > LARGE_CONSTANT_BYTES;
+}
+
+static bool find_in_expression(Node *node, ConstantFinder *finder)
+{
+	if (node != NULL && plan_walk_is_large_constant(node))
+		finder->constants = lappend(finder->constants, node);
+	return expression_tree_walker(node, find_in_expression, finder);
+}
+
+static void find_in_field(PlanVisitor *visitor, Node **expression)
+{
+	(void) find_in_expression(*expression, (ConstantFinder *) visitor);
+}
+
+static List *find_large_constants(Plan *plan)
+{
+	ConstantFinder finder = {{plan_walk_ignore_object, find_in_field}};
+	ListCell *cell;
+
+	(void) plan_walk_plan_node(plan, &finder.visitor);
+	foreach (cell, plan_walk_children(plan))
+		finder.constants =
+			list_concat(finder.constants, find_large_constants(*(Plan **) lfirst(cell)));
+	return finder.constants;
+}
+
+Plan *plan_walk_copy(const Plan *plan)
+{
+	Plan *copy = copyObjectImpl(plan);
+	List *originals = plan != NULL ? find_large_constants(unconstify(Plan *, plan)) : NIL;
+	List *copies = originals != NIL ? find_large_constants(copy) : NIL;
+
+	for (int i = 0; i < list_length(copies); i++)
+	{
+		Const *constant = list_nth(copies, i);
+
+		pfree(DatumGetPointer(constant->constvalue));
+		constant->constvalue = list_nth_node(Const, originals, i)->constvalue;
+	}
+	return copy;
 }

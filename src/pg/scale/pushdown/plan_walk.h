@@ -51,6 +51,11 @@ extern Expr *plan_walk_operand(const OpExpr *call, int position);
 /* Whether it is a built-in aggregate that takes its input in any order and in parts. */
 extern bool plan_walk_is_basic_aggregate(const Aggref *call);
 
+/* A query keeps one copy of such a value, however many shards it is compared in. */
+extern bool plan_walk_is_large_constant(const Node *node);
+/* Like copyObject(), but large constants point to the values of the original. */
+extern Plan *plan_walk_copy(const Plan *plan);
+
 /* A target list that passes on all columns of `plan`. */
 extern List *plan_walk_refer_to_columns(const Plan *plan, int varno, bool keeps_constants);
 /* The entry for this expression, which is appended if the list lacks it. */

@@ -248,7 +248,8 @@ static bool is_portable_node(Node *node, const Translation *translation)
 		case T_SortGroupClause:
 			return true;
 		case T_Const:
-			return is_plain_constant((Const *) node);
+			/* A plan's text takes up to five characters for each byte. An input is binary. */
+			return is_plain_constant((Const *) node) && !plan_walk_is_large_constant(node);
 		case T_Param:
 			return ((Param *) node)->paramkind == PARAM_EXEC &&
 				   bms_is_member(((Param *) node)->paramid, translation->own_params);
@@ -517,7 +518,7 @@ Plan *portable_copy(const Plan *plan, List *subplans, List **inputs, List **lazy
 	Translation translation = {.visitor = {.object = check_object, .expression = translate_field},
 							   .is_checked = true,
 							   .allows_subplans = true};
-	Plan *copy = copyObjectImpl(plan);
+	Plan *copy = plan_walk_copy(plan);
 
 	translate_tree(copy, &translation);
 	translation.is_in_subplan = true;
@@ -526,7 +527,7 @@ Plan *portable_copy(const Plan *plan, List *subplans, List **inputs, List **lazy
 	{
 		ListCell *cell = list_nth_cell(subplans, i);
 
-		lfirst(cell) = copyObjectImpl(lfirst(cell));
+		lfirst(cell) = plan_walk_copy(lfirst(cell));
 		if (lfirst(cell) != NULL)
 			translate_tree(lfirst(cell), &translation);
 	}

@@ -174,7 +174,7 @@ static Node *combine_aggregates(Node *node, List **partial_columns)
 /* A copy of `model`, which has no input, with `input` below it. */
 static Plan *put_above(const Plan *model, Plan *input)
 {
-	Plan *plan = copyObjectImpl(model);
+	Plan *plan = plan_walk_copy(model);
 
 	plan->lefttree = input;
 	plan->initPlan = NIL;

@@ -38,7 +38,20 @@
 #define BATCH_GROWTH 8
 #define NO_LIMIT (-1)
 
+/* The fragments of a query's shards usually have equal inputs, which can be large. */
+typedef struct SentInputs
+{
+	int user_count;
+	StringInfoData bytes;
+} SentInputs;
+
 /* ---- requests ---- */
+
+static MemoryContext enter_request_context(void)
+{
+	return MemoryContextSwitchTo(
+		AllocSetContextCreate(CurrentMemoryContext, "nodedb request", ALLOCSET_DEFAULT_SIZES));
+}
 
 static uint32 milliseconds_left(void)
 {
@@ -90,10 +103,36 @@ static bool may_call_extension(const Fragment *fragment)
 		   list_member_int(fragment->object_kinds, OBJECT_KIND_OPERATOR);
 }
 
+static bool equal_bytes(const StringInfoData *one, const StringInfoData *other)
+{
+	return one->len == other->len && memcmp(one->data, other->data, one->len) == 0;
+}
+
+/* Returns true if that changes them. `other` is NULL or belongs to a fragment of the same query. */
+static bool replace_inputs(FragmentState *state, const StringInfoData *bytes, SentInputs *other)
+{
+	SentInputs *old = state->sent;
+
+	if (old != NULL && equal_bytes(&old->bytes, bytes))
+		return false;
+	if (other == NULL || !equal_bytes(&other->bytes, bytes))
+	{
+		other = MemoryContextAlloc(state->node.ss.ps.state->es_query_cxt,
+								   sizeof(SentInputs) + bytes->len);
+		*other = (SentInputs){.bytes = {.data = (char *) (other + 1), .len = bytes->len}};
+		memcpy(other->bytes.data, bytes->data, bytes->len);
+	}
+	other->user_count++;
+	state->sent = other;
+	if (old != NULL && --old->user_count == 0)
+		pfree(old);
+	return true;
+}
+
 /* Returns true if that changes them. */
 static bool replace_bytes(StringInfo kept, const StringInfoData *bytes)
 {
-	bool changed = bytes->len != kept->len || memcmp(bytes->data, kept->data, bytes->len) != 0;
+	bool changed = !equal_bytes(kept, bytes);
 
 	resetStringInfo(kept);
 	appendBinaryStringInfo(kept, bytes->data, bytes->len);
@@ -137,8 +176,9 @@ void run_forget_needed_inputs(FragmentState *state)
 }
 
 /* Returns true if the inputs or the settings differ from those of the previous execution. */
-static bool evaluate_inputs(FragmentState *state)
+static bool evaluate_inputs(FragmentState *state, SentInputs *other)
 {
+	MemoryContext caller = enter_request_context();
 	int count = list_length(state->inputs) - state->fragment.limit_count;
 	int64 limit = evaluate_limit(state);
 	Bitmapset *withheld = choose_withheld_inputs(state);
@@ -149,12 +189,13 @@ static bool evaluate_inputs(FragmentState *state)
 	pq_sendint64(&bytes, limit);
 	message_put_inputs(&bytes, state->inputs, count, withheld, state->node.ss.ps.ps_ExprContext);
 	state->withholds_inputs = withheld != NULL;
-	changed = replace_bytes(&state->sent, &bytes);
+	changed = replace_inputs(state, &bytes, other);
 	resetStringInfo(&bytes);
 	fragment_settings_put(&bytes, may_call_extension(&state->fragment));
 	changed |= replace_bytes(&state->sent_settings, &bytes);
 	state->batch_rows =
 		state->fragment.may_stop && limit == NO_LIMIT ? FIRST_BATCH_ROWS : BATCH_ROWS_MAX;
+	MemoryContextDelete(MemoryContextSwitchTo(caller));
 	return changed;
 }
 
@@ -177,6 +218,7 @@ static List *put_tables(StringInfo request, const FragmentState *state)
 	return tables;
 }
 
+/* The inputs follow it. */
 static StringInfo build_open_request(FragmentState *state)
 {
 	const EState *estate = state->node.ss.ps.state;
@@ -190,7 +232,6 @@ static StringInfo build_open_request(FragmentState *state)
 	protocol_put_string(request, state->fragment.plan_text);
 	pq_sendint32(request, list_length(estate->es_plannedstmt->paramExecTypes));
 	pq_sendint32(request, estate->es_instrument & (INSTRUMENT_TIMER | INSTRUMENT_ROWS));
-	appendBinaryStringInfo(request, state->sent.data, state->sent.len);
 	return request;
 }
 
@@ -251,12 +292,6 @@ static void take_reply(FragmentState *state, StringInfo reply)
 
 /* ---- execution ---- */
 
-static MemoryContext enter_request_context(void)
-{
-	return MemoryContextSwitchTo(
-		AllocSetContextCreate(CurrentMemoryContext, "nodedb request", ALLOCSET_DEFAULT_SIZES));
-}
-
 /* An input can run a query, so all are evaluated before the first snapshot is encoded. */
 static List *select_states_to_send(const List *states)
 {
@@ -266,8 +301,9 @@ static List *select_states_to_send(const List *states)
 	foreach (cell, states)
 	{
 		FragmentState *state = lfirst(cell);
+		SentInputs *previous = to_send != NIL ? ((FragmentState *) llast(to_send))->sent : NULL;
 
-		if (!evaluate_inputs(state) && state->has_all_rows)
+		if (!evaluate_inputs(state, previous) && state->has_all_rows)
 		{
 			state->batch.cursor = 0;
 			state->rows_left = state->row_count;
@@ -293,6 +329,7 @@ void run_start(const List *states)
 
 		calls[i].group = state->fragment.group;
 		calls[i].request = build_open_request(state);
+		calls[i].tail = &state->sent->bytes;
 	}
 	remote_call_many(REMOTE_SERVICE_FRAGMENT, calls, count);
 	for (int i = 0; i < count; i++)

@@ -35,7 +35,7 @@ typedef struct FragmentState
 	RowDigest returned; /* before that start, and therefore to be skipped */
 
 	bool is_started;
-	StringInfoData sent; /* the row limit and the inputs that it was started with */
+	struct SentInputs *sent; /* the row limit and the inputs that it was started with */
 	StringInfoData sent_settings;
 	bool has_all_rows;	   /* they came in one batch, so a rescan can repeat them */
 	PlacePin pin;		   /* held while the branch has a cursor */

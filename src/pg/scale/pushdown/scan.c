@@ -115,7 +115,6 @@ static void begin_scan(CustomScanState *node, EState *estate, int flags)
 	if ((flags & EXEC_FLAG_EXPLAIN_ONLY) || estate->es_instrument != 0)
 		init_outer_plan_for_explain(state);
 	state->inputs = ExecInitExprList(plan->custom_exprs, &node->ss.ps);
-	initStringInfo(&state->sent);
 	initStringInfo(&state->sent_settings);
 	initStringInfo(&state->batch);
 	state->on_delete = (MemoryContextCallback){.func = forget_state, .arg = state};

@@ -156,7 +156,7 @@ static CustomScan *try_wrap_part_of_scan(const Splitter *splitter, const Plan *s
 										 const Consumer *consumer)
 {
 	SentColumns needed = {.table = table_of(splitter, (const Scan *) scan)};
-	Plan *sent = copyObjectImpl(scan);
+	Plan *sent = plan_walk_copy(scan);
 	List *kept = NIL;
 	Node *columns;
 	CustomScan *wrapper;

@@ -937,18 +937,21 @@ typedef struct CallQueue
 {
 	Branch *branch;
 	List *calls;
-	StringInfoData bundle;
 	RemoteHeader header; /* of the message that is in flight */
-	const StringInfoData *request;
+	StringInfoData request;
 } CallQueue;
+
+static void put_call(StringInfo out, const RemoteCall *call)
+{
+	appendBinaryStringInfo(out, call->request->data, call->request->len);
+	if (call->tail != NULL)
+		appendBinaryStringInfo(out, call->tail->data, call->tail->len);
+}
 
 static void fill_bundle(StringInfo bundle, const List *calls)
 {
 	int bytes_max = Min(work_mem, BUNDLE_KILOBYTES_MAX) * 1024;
 
-	if (bundle->data == NULL)
-		initStringInfo(bundle);
-	resetStringInfo(bundle);
 	pq_sendint32(bundle, bytes_max);
 	for (int i = 0; i < list_length(calls) && bundle->len < bytes_max; i++)
 	{
@@ -956,7 +959,8 @@ static void fill_bundle(StringInfo bundle, const List *calls)
 
 		pq_sendint32(bundle, call->group);
 		pq_sendint64(bundle, required[call->group]);
-		bundle_put_bytes(bundle, call->request);
+		pq_sendint32(bundle, call->request->len + (call->tail != NULL ? call->tail->len : 0));
+		put_call(bundle, call);
 	}
 }
 
@@ -965,11 +969,13 @@ static void send_calls(CallQueue *queue, RemoteService service)
 	const RemoteCall *first = linitial(queue->calls);
 	bool is_bundle = list_length(queue->calls) > 1 && cluster_runs_0_7();
 
+	resetStringInfo(&queue->request);
 	if (is_bundle)
-		fill_bundle(&queue->bundle, queue->calls);
-	queue->request = is_bundle ? &queue->bundle : first->request;
+		fill_bundle(&queue->request, queue->calls);
+	else
+		put_call(&queue->request, first);
 	queue->header =
-		send_to_place(place_of(first->group), first->group, service, queue->request, is_bundle);
+		send_to_place(place_of(first->group), first->group, service, &queue->request, is_bundle);
 }
 
 static void answer_first_call(CallQueue *queue, uint64 base, StringInfo reply)
@@ -984,7 +990,7 @@ static void answer_first_call(CallQueue *queue, uint64 base, StringInfo reply)
 static void receive_calls(CallQueue *queue)
 {
 	uint64 base;
-	StringInfo reply = await_answer(queue->branch, &queue->header, queue->request, &base);
+	StringInfo reply = await_answer(queue->branch, &queue->header, &queue->request, &base);
 
 	if (reply == NULL)
 		queue->calls = NIL;
@@ -1009,6 +1015,7 @@ static void call_places(RemoteService service, RemoteCall *calls, int count)
 		CallQueue *queue = palloc0(sizeof(CallQueue));
 
 		queue->branch = lfirst(cell);
+		initStringInfo(&queue->request);
 		for (int i = 0; i < count; i++)
 			if (place_of(calls[i].group)->branch == queue->branch)
 				queue->calls = lappend(queue->calls, &calls[i]);
@@ -1052,13 +1059,17 @@ void remote_call_many(RemoteService service, RemoteCall *calls, int count)
 	for (int i = 0; i < count; i++)
 	{
 		NdGroupId group = calls[i].group;
+		StringInfoData request;
 
 		if (calls[i].reply != NULL)
 			continue;
+		initStringInfo(&request);
+		put_call(&request, &calls[i]);
 		if (bms_is_member((int) group, repeated))
-			calls[i].reply = call_place(place_of(group), group, service, calls[i].request);
+			calls[i].reply = call_place(place_of(group), group, service, &request);
 		else
-			calls[i].reply = remote_call(group, service, calls[i].request, false);
+			calls[i].reply = remote_call(group, service, &request, false);
+		pfree(request.data);
 		if (calls[i].reply == NULL)
 			raise_lost_place(group);
 		repeated = bms_add_member(repeated, (int) group);

@@ -104,6 +104,7 @@ typedef struct RemoteCall
 {
 	NdGroupId group;
 	const StringInfoData *request;
+	const StringInfoData *tail; /* its last bytes, which calls may share; or NULL */
 	StringInfo reply;
 } RemoteCall;
 
