@@ -109,6 +109,34 @@ static void test_read_does_not_wait_for_an_open_round(void **state)
 	expect_read(1, commit_of(1));
 }
 
+static void test_only_a_timed_heartbeat_checks_for_lost_appends(void **state)
+{
+	(void) state;
+	start_cluster(3);
+	assert_int_equal(h_propose(h, 1, "entry"), ND_OK);
+	h_settle(h);
+	assert_int_equal(h_drop(h, 1, 2) + h_drop(h, 1, 3), 2);
+	begin_read(1, 1);
+	hop(2);
+	expect_read(1, commit_of(1));
+	assert_int_equal(h->n_net, 0);
+	h_run(h, h->config.heartbeat_ticks + 1);
+	assert_int_equal(commit_of(1), status_of(1).last_index);
+}
+
+static void test_commit_message_gets_no_reply(void **state)
+{
+	(void) state;
+	start_cluster(3);
+	assert_int_equal(h_propose(h, 1, "entry"), ND_OK);
+	hop(2);
+	raft_tell_commit(raft(1));
+	hop(1);
+	assert_int_equal(commit_of(2), status_of(1).last_index);
+	assert_int_equal(commit_of(3), status_of(1).last_index);
+	assert_int_equal(h->n_net, 0);
+}
+
 static void test_offer_replaces_the_commit_message(void **state)
 {
 	uint64_t index;
@@ -365,6 +393,8 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(test_read_does_not_wait_for_an_open_round),
+		TEST(test_only_a_timed_heartbeat_checks_for_lost_appends),
+		TEST(test_commit_message_gets_no_reply),
 		TEST(test_offer_replaces_the_commit_message),
 		TEST(test_no_offer_for_the_leaders_own_entry),
 		TEST(test_no_offer_unless_allowed),

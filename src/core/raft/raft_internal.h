@@ -81,6 +81,7 @@ typedef struct RaftPeer
 	bool		paused;			/* PROBE: one is under way, wait for an answer or a heartbeat's */
 	RaftInflight probe;			/* PROBE: what went with the last one */
 	bool		check;			/* REPLICATE: send an empty APPEND behind what was sent, to find losses */
+	bool		check_due;		/* ... at its next heartbeat reply. Rounds that only serve reads do not set this. */
 	RaftInflight *inflight;		/* ring, grows up to config.inflight_max */
 	uint32_t	inflight_cap;
 	uint32_t	inflight_first;

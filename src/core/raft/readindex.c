@@ -134,6 +134,7 @@ void raft__begin_round(Raft *r)
 
 		if (!all && !r->peers[i].in_round)
 			continue;
+		r->peers[i].check_due |= all;
 		m.commit = raft__min(r->commit, r->peers[i].match);
 		m.context = r->round;
 		m.lease_us = lease_us;

@@ -215,6 +215,21 @@ static bool send_append(Raft *r, RaftPeer *p, uint64_t prev, bool with_entries)
 	return true;
 }
 
+/* Report the commit index. As an offer of what is committed anyway (offer.c), the message gets no reply. */
+static void send_commit(Raft *r, RaftPeer *p)
+{
+	RaftMessage m = raft__message(r, RAFT_MSG_APPEND, p->node);
+
+	m.index = p->match;
+	m.log_term = raft__term(&r->log, p->match);
+	m.commit = r->commit;
+	m.hint_index = r->cfg.frugal ? raft__min(r->commit, p->match) : 0;
+	if (raft__send(r, &m))
+		p->told_commit = raft__min(r->commit, p->match);
+	else
+		r->send_retry = true;
+}
+
 /* The entries that the peer needs are gone: announce a snapshot, one per update, and to peers that can hear it. */
 static void send_snapshot(Raft *r, RaftPeer *p)
 {
@@ -242,7 +257,7 @@ static void send_snapshot(Raft *r, RaftPeer *p)
 }
 
 /*
- * Is an APPEND due that only tells of a commit? It costs a message, its answer and three wake-ups, and the next APPEND would say the same: so with
+ * Is an APPEND due that only tells of a commit? It costs a message and a wake-up, and the next APPEND would say the same: so with
  * frugal only a peer that waits for an entry hears of it at once. The first commit of a term and configurations do not wait either: others act on them.
  */
 static bool commit_due(const Raft *r, const RaftPeer *p)
@@ -322,7 +337,7 @@ void raft__replicate(Raft *r)
 		if (r->frozen == NULL && p->check && send_append(r, p, p->next - 1, false))
 			p->check = false;
 		if (r->frozen == NULL && commit_due(r, p))
-			send_append(r, p, p->match, false);
+			send_commit(r, p);
 		raft__offer_send(r, p);
 	}
 	r->tell_commit = false;
@@ -524,7 +539,8 @@ void raft__handle_heartbeat_reply(Raft *r, RaftPeer *p, const RaftMessage *m)
 		p->acked_round = raft__max(p->acked_round, m->context);
 	raft__lease_answered(r, p, m);
 	p->paused = false;
-	p->check = p->state == PEER_REPLICATE && p->match < r->log.last;
+	p->check = (p->check || p->check_due || !r->cfg.frugal) && p->state == PEER_REPLICATE && p->match < r->log.last;
+	p->check_due = false;
 	if (p->check || p->state == PEER_PROBE)
 		r->send_wanted = true;
 	raft__confirm_reads(r);
