@@ -31,6 +31,7 @@
 #include "state/applier/aside_list.h"
 #include "state/applier/give_way.h"
 #include "util/activity.h"
+#include "util/monotonic.h"
 #include "state/worker/background.h"
 #include "shmem.h"
 #include "wait.h"
@@ -54,9 +55,11 @@
 #include "utils/wait_event.h"
 
 #define POLL_MS 5
+#define APPLYING_MS 25			/* between polls while the applier works and nothing blocks it */
 #define IDLE_MS 100
 #define REBUILD_GRACE_MS 100
-#define ATTENTIVE_POLLS 20		/* after the applier's last work seen: being woken for each entry would cost more than looking */
+#define ATTENTIVE_POLLS 20		/* at POLL_MS, after a blocked applier or a wakeup */
+#define APPLYING_POLLS 8		/* after the applier's last work seen: being woken for each entry would cost more than looking */
 #define JUDGE_MS 20
 #define DEMOTE_MS 1000
 #define READER_GRACE_MS 2000
@@ -314,15 +317,15 @@ is_at_chore(PGPROC *proc)
 	return worker_kind_of(proc->pid) == WORKER_LEASES && !nodedb_slots[pg_backend(proc)].committing;
 }
 
-/* Find the lock that the applier, or the bulk applier that has its turn, waits for, and the processes that block it. A bulk applier that only `prepares` waits for clients as its origin does. */
-static void
+/* Find the lock that the applier, or the bulk applier that has its turn, waits for, and the processes that block it. A bulk applier that only `prepares` waits for clients as its origin does. Returns whether it waits. */
+static bool
 free_applier(int applier, bool prepares)
 {
 	PGPROC	   *proc = applier ? BackendPidGetProc(applier) : NULL;
 	BlockedProcsData *blocked;
 
 	if (proc == NULL || proc->waitLock == NULL)
-		return;
+		return false;
 	blocked = GetBlockerStatusData(applier);
 	for (int i = 0; i < blocked->nprocs; i++)
 	{
@@ -366,6 +369,26 @@ free_applier(int applier, bool prepares)
 				 holds && (l->locktag.locktag_type != LOCKTAG_RELATION || (l->holdMask & ~(LOCKBIT_ON(AccessShareLock) | LOCKBIT_ON(RowShareLock))) != 0));
 		}
 	}
+	return true;
+}
+
+/* Returns whether any of them waits for a lock. */
+static bool
+free_appliers(bool busy)
+{
+	PGPROC	   *applier = busy ? nodedb_replaying_applier() : NULL;
+	bool		blocked = applier != NULL && applier->waitLock != NULL && free_applier(applier->pid, false);
+
+	for (int i = 0; i < bulk_count(); i++)
+	{
+		uint32		state = pg_atomic_read_u32(&nodedb_bulks[i].state);
+
+		if (busy && state == BULK_TURN)
+			blocked |= free_applier(nodedb_bulks[i].pid, false);
+		else if (state == BULK_OPEN && nodedb_bulks[i].prepares)
+			(void) free_applier(nodedb_bulks[i].pid, true);
+	}
+	return blocked;
 }
 
 /* ---- durability ---- */
@@ -421,10 +444,24 @@ at_exit(int code, Datum arg)
 	pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);
 }
 
+/* These checks read every process's state, so the applier's work alone does not bring them forward. Returns the time until the next ones. */
+static long
+watch_processes(bool is_urgent)
+{
+	static uint64 due_ms = 0;
+	uint64		now_ms = monotonic_ms();
+
+	if (is_urgent || now_ms >= due_ms)
+		due_ms = now_ms + vacuum_pacer_watch(wait_graph_serve(IDLE_MS));
+	return (long) (due_ms - now_ms);
+}
+
 void
 nodedb_guard_main(Oid database, MemoryContext context)
 {
 	int			attentive = 0;
+	int			applying = 0;
+	uint64		applied = 0;
 
 	worker_claim_or_exit(&nodedb_shared->guard_pid);
 	before_shmem_exit(at_exit, (Datum) 0);
@@ -439,23 +476,16 @@ nodedb_guard_main(Oid database, MemoryContext context)
 	{
 		bool		sleep;
 		long		idle_ms;
+		long		poll_ms;
 		bool		busy = pg_atomic_read_u64(&nodedb_shared->applier_ticket) != 0;
 
 		background_reload_config();
 		MemoryContextReset(context);
-		if (busy)
-		{
-			PGPROC	   *applier = nodedb_replaying_applier();
-
-			free_applier(applier != NULL ? applier->pid : 0, false);
-			for (int i = 0; i < bulk_count(); i++)
-				if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_TURN)
-					free_applier(nodedb_bulks[i].pid, false);
+		if (busy || applied != pg_atomic_read_u64(&nodedb_shared->commits_applied))
+			applying = APPLYING_POLLS;
+		applied = pg_atomic_read_u64(&nodedb_shared->commits_applied);
+		if (free_appliers(busy))
 			attentive = ATTENTIVE_POLLS;
-		}
-		for (int i = 0; i < bulk_count(); i++)
-			if (pg_atomic_read_u32(&nodedb_bulks[i].state) == BULK_OPEN && nodedb_bulks[i].prepares)
-				free_applier(nodedb_bulks[i].pid, true);
 		follow_durability();
 		walwriter_mind();
 		bulk_yield_watch();
@@ -464,19 +494,24 @@ nodedb_guard_main(Oid database, MemoryContext context)
 			attentive = ATTENTIVE_POLLS;
 		if (eviction_watch())
 			attentive = ATTENTIVE_POLLS;
-		idle_ms = vacuum_pacer_watch(wait_graph_serve(IDLE_MS));
-		sleep = attentive == 0;
+		idle_ms = watch_processes(attentive > 0);
+		poll_ms = attentive > 0 ? POLL_MS : APPLYING_MS;
+		sleep = attentive == 0 && applying == 0;
 		if (sleep)
 		{
 			pg_atomic_write_u32(&nodedb_shared->guard_asleep, 1);
 			pg_memory_barrier();
 			sleep = pg_atomic_read_u64(&nodedb_shared->applier_ticket) == 0;
 		}
-		else
+		else if (attentive > 0)
 			attentive--;
-		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? idle_ms : Min(idle_ms, POLL_MS), wait_events[WAIT_GUARD]) & WL_LATCH_SET)
+		else
+			applying--;
+		if (WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, sleep ? idle_ms : Min(idle_ms, poll_ms), wait_events[WAIT_GUARD]) & WL_LATCH_SET)
+		{
 			attentive = ATTENTIVE_POLLS;
-		ResetLatch(MyLatch);
+			ResetLatch(MyLatch);
+		}
 		pg_atomic_write_u32(&nodedb_shared->guard_asleep, 0);
 		CHECK_FOR_INTERRUPTS();
 	}
