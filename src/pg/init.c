@@ -70,6 +70,7 @@
 #include "state/replica/size_notes.h"
 #include "session/local_writers.h"
 #include "state/replica/snapshot_history.h"
+#include "state/commit/request_batch.h"
 #include "state/commit/request_buffer.h"
 #include "state/commit/turnstile.h"
 #include "decoding/decoding.h"
@@ -130,6 +131,7 @@ static const ShmemModule modules[] = {
 	{notifications_shmem_size, notifications_shmem_init},
 	{copy_shmem_size, copy_shmem_init},
 	{parallel_reads_shmem_size, parallel_reads_shmem_init},
+	{request_batch_shmem_size, request_batch_shmem_init},
 	{read_index_shmem_size, read_index_shmem_init},
 	{worker_tasks_shmem_size, worker_tasks_shmem_init},
 	{settings_shmem_size, settings_shmem_init},

@@ -15,8 +15,11 @@
 #include "storage/fd.h"
 #include "storage/ipc.h"
 
-void copies_turn(void)
+void copies_turn(bool is_due)
 {
+	if (!is_due && !pg_atomic_read_u32(&copy_shared->wanted) &&
+		pg_atomic_read_u32(&copy_shared->seed_state) == COPY_SEED_NONE)
+		return;
 	copy_queue_turn();
 	copy_out_turn();
 	copy_in_turn();

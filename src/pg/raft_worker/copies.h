@@ -10,8 +10,8 @@
 #include "node/node.h"
 #include "store/store.h"
 
-/* Call this in every loop iteration once the node exists. */
-extern void copies_turn(void);
+/* Call this in every loop iteration once the node exists. Without a copy, it works only if is_due. */
+extern void copies_turn(bool is_due);
 /* Handle a request or an answer. Each function returns false if it does not belong to a copy. */
 extern bool copies_request(uint64 request_id, const uint8 *data, size_t len);
 extern bool copies_answer(uint64 request_id, bool ok, const uint8 *data, size_t len);

@@ -30,7 +30,7 @@ static bool leads_metadata_group(void)
 	return nodedb_groups[0].status.raft.leader == nodedb_shared->self;
 }
 
-/* Called in every loop iteration. */
+/* Called whenever the published status may have changed. */
 static void watch_leadership(void)
 {
 	static bool led = false;

@@ -9,6 +9,7 @@
 #include "state/replica/routes.h"
 #include "state/member/serving.h"
 #include "state/commit/read_index.h"
+#include "state/commit/request_batch.h"
 #include "state/member/witness.h"
 
 #include "lib/ilist.h"
@@ -94,15 +95,28 @@ static void confirm_deferred_reads(void)
 	}
 }
 
-void requests_reads(void)
+/* The reads of a closed batch may have to wait for a running round, but not for another batch. */
+static void begin_due_rounds(void)
 {
+	static bool has_closed_batch = false;
 	Round round;
 	uint64 earlier;
 
+	if (request_batch_due_ms() != 0 && !has_closed_batch)
+		return;
+	has_closed_batch = !dlist_is_empty(&active_rounds);
+	while (read_index_begin(&round, &earlier))
+	{
+		has_closed_batch = false;
+		begin_round(&round, earlier);
+	}
+}
+
+void requests_reads(void)
+{
 	if (rw.node != NULL)
 		node_want_leases(rw.node, read_index_leases_wanted());
-	while (read_index_begin(&round, &earlier))
-		begin_round(&round, earlier);
+	begin_due_rounds();
 	if (rw.node != NULL)
 		confirm_deferred_reads();
 }

@@ -23,6 +23,7 @@
 #include "move_host.h"
 #include "orphans.h"
 #include "state/replica/replicas.h"
+#include "state/commit/request_batch.h"
 #include "state/commit/request_buffer.h"
 #include "state/replica/routes.h"
 
@@ -293,7 +294,7 @@ take(uint32 number)
 void
 requests_take(void)
 {
-	uint32		head = pg_atomic_exchange_u32(&nodedb_shared->queue_head, 0);
+	uint32		head = request_batch_due_ms() == 0 ? pg_atomic_exchange_u32(&nodedb_shared->queue_head, 0) : 0;
 	uint32		reversed = 0;
 
 	lock_host_take_events();	/* after the list was taken, so that every proposal follows its locks */

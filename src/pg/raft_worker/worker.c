@@ -17,6 +17,7 @@
 #include "util/monotonic.h"
 #include "state/member/witness.h"
 #include "lock_host.h"
+#include "state/commit/request_batch.h"
 #include "state/commit/sequence_holder.h"
 #include "snapshot_host.h"
 #include "changes.h"
@@ -738,6 +739,7 @@ loop(MemoryContext message_context)
 	uint64		launch = 0;
 	uint64		linger_end = 0;
 	bool		awaited = false;
+	bool		chores_due = true;	/* a tick has passed, or the status is new */
 	bool		more = false;	/* the node was not through with what there was */
 
 	MemoryContextSwitchTo(message_context);
@@ -754,6 +756,7 @@ loop(MemoryContext message_context)
 		timeout = until(tell_commit, now, until(feed_spares, now, timeout));
 		timeout = until(linger_end, now, until(wake_applier, now, timeout));
 		timeout = until(lock_host_due_ms(), now, until(launch, now, timeout));
+		timeout = until(request_batch_due_ms(), now, timeout);
 		if (set_transport != rw.transport_number)
 		{
 			FreeWaitEventSet(set);
@@ -768,22 +771,26 @@ loop(MemoryContext message_context)
 
 		if (rw.transport && transport_ready(events, n))
 			rw.transport->ops->poll(rw.transport);
+		request_batch_check(monotonic_ms());
 		requests_take();
 		requests_judge();
 		requests_catch_up();
 		requests_reads();
 		requests_finds();
 		now = monotonic_ms();
+		request_batch_open(now);
 		if (now >= next_tick)
 		{
 			/* After a stall the missed ticks are not made up for: peers' words that came meanwhile stand in the queue just polled. */
 			next_tick = now + TICK_MS;
+			chores_due = true;
 			if (rw.transport)
 				detour_tick(rw.transport);
 			if (rw.node)
 			{
 				node_tick(rw.node);
 				requests_tick();
+				request_batch_tick();
 				flow_control_tick();
 			}
 			command_tick();
@@ -792,8 +799,10 @@ loop(MemoryContext message_context)
 		command_run();
 		if (rw.node == NULL)
 			continue;
-		copies_turn();
-		replaces_turn();
+		copies_turn(chores_due);
+		if (chores_due)
+			replaces_turn();
+		chores_due = false;
 		link_relay_turn(now);
 		bulk_turn();
 		prepare_origin_turn(now);
@@ -853,6 +862,7 @@ loop(MemoryContext message_context)
 			next_status = now + 200;
 			witness_host_turn();
 			status_publish();
+			chores_due = true;
 			if (rw.unborn)
 				command_founded();
 		}

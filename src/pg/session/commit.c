@@ -30,6 +30,7 @@
 #include "state/member/databases.h"
 #include "state/commit/ledger.h"
 #include "state/replica/replicas.h"
+#include "state/commit/request_batch.h"
 #include "state/commit/request_buffer.h"
 #include "state/replica/routes.h"
 #include "state/member/serving.h"
@@ -302,6 +303,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	NodedbSlot *slot = nodedb_my_slot();
 	Size		len = header->len + body_len;
 	char	   *to;
+	bool		is_first;
 
 	if (nodedb_shared->raft_latch == NULL)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
@@ -327,7 +329,8 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 		push_outcome_context();
 	}
 	/* Whoever finds the list empty wakes the worker; the others know that it has been woken and has not taken the list yet. */
-	if (enqueue(slot, SLOT_SUBMITTED))
+	is_first = enqueue(slot, SLOT_SUBMITTED);
+	if (!(kind == ENTRY_TXN ? request_batch_join() : request_batch_hurry()) && is_first)
 		nodedb_wake(&nodedb_shared->raft_latch);
 }
 

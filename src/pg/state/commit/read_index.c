@@ -18,6 +18,7 @@
 
 #include "util/lease_clock.h"
 #include "node/freshness.h"
+#include "request_batch.h"
 #include "shmem.h"
 #include "util/monotonic.h"
 #include "wait.h"
@@ -152,7 +153,9 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 	call = first && round_is_due(now);
 	r->call_us = first && !call ? rounds->began_us + rounds->apart_us : 0;
 	unlock();
-	if (call)
+	if (request_batch_join())
+		r->call_us = r->call_us == 0 ? 0 : Max(r->call_us, now + UINT64_C(1000) * REQUEST_BATCH_MS);
+	else if (call)
 		nodedb_wake(&nodedb_shared->raft_latch);
 }
 

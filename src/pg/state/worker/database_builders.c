@@ -64,6 +64,8 @@ void database_builders_shmem_init(void *at, bool found)
 	SpinLockInit(&builders->lock);
 }
 
+static bool has_builders; /* raft worker: false if no builder is in use */
+
 static BuilderState get_state(Builder *builder)
 {
 	BuilderState state;
@@ -109,6 +111,7 @@ static BuilderState start_builder(const BuilderJob *job)
 	unused->is_published = false;
 	unused->template = InvalidOid;
 	unused->heard_ms = monotonic_ms();
+	has_builders = true;
 	set_state(unused, BUILDER_STARTING);
 	if (worker_start_with(WORKER_DATABASE_BUILDER, DATABASE_ID_HOME, &number, sizeof(number),
 						  &unused->process))
@@ -236,6 +239,9 @@ static void reap_builder(Builder *builder)
 
 void database_builders_watch(void)
 {
+	if (!has_builders)
+		return;
+	has_builders = false;
 	for (Builder *builder = builders->all; builder < builders->all + BUILDERS_MAX; builder++)
 	{
 		uint64 now_ms;
@@ -243,6 +249,7 @@ void database_builders_watch(void)
 		/* Only this process can take a builder out of the state NONE. */
 		if (builder->process == NULL && builder->state == BUILDER_NONE)
 			continue;
+		has_builders = true;
 		now_ms = monotonic_ms();
 		reap_builder(builder);
 		if (must_end(builder, now_ms, commit_order_stands(now_ms)))
