@@ -5,7 +5,7 @@
 #   build/obj/libnodedb.a    the core: src/core, src/store, src/node and the transport's logic
 #   nodedb.so                src/pg except raft_worker, http and check; it is preloaded
 #   nodedb_worker.so         src/pg/raft_worker, the network code and all of libnodedb.a; only the
-#                            Raft worker loads it
+#                            Raft worker and processes with channels load it
 #   nodedb_grpc.so           src/transport/grpc*.c, with gRPC; nodedb_worker.so loads it on demand
 #   nodedb_http.so           src/pg/operate/http, with libmicrohttpd; only the HTTP worker loads it
 #   nodedb_check.so          src/pg/operate/check, with OpenSSL; only "nodedb check" loads it

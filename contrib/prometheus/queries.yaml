@@ -81,6 +81,7 @@ nodedb:
       max(value) FILTER (WHERE name = 'nodedb_unavailable_groups') AS unavailable_groups,
       max(value) FILTER (WHERE name = 'nodedb_groups_under_replicated') AS groups_under_replicated,
       max(value) FILTER (WHERE name = 'nodedb_remote_requests_total') AS remote_requests_total,
+      max(value) FILTER (WHERE name = 'nodedb_relayed_requests_total') AS relayed_requests_total,
       max(value) FILTER (WHERE name = 'nodedb_half_applied_groups') AS half_applied_groups,
       max(value) FILTER (WHERE name = 'nodedb_remote_rows_total') AS remote_rows_total,
       max(value) FILTER (WHERE name = 'nodedb_workers_missing') AS workers_missing
@@ -302,6 +303,9 @@ nodedb:
     - remote_requests_total:
         usage: "COUNTER"
         description: "requests that this node's sessions have sent to the replicas of remote shards"
+    - relayed_requests_total:
+        usage: "COUNTER"
+        description: "requests to remote shards that have passed through this node's raft worker"
     - half_applied_groups:
         usage: "GAUGE"
         description: "data groups that are overdue in applying their part of a committed transaction"

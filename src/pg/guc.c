@@ -14,6 +14,7 @@
 #include "state/commit/slow_commits.h"
 #include "state/member/assembly.h"
 #include "state/member/backup_interval.h"
+#include "state/member/channel_threshold.h"
 #include "state/member/http_listen.h"
 #include "state/member/node_keys.h"
 #include "state/member/listen_address.h"
@@ -86,6 +87,7 @@ int			nodedb_rebalance_delay;
 int			nodedb_snapshot_history;
 int			nodedb_reserved_workers;
 int			nodedb_max_branches;
+int			nodedb_channel_threshold;
 int			remote_batch_rows_max;
 int			nodedb_drain_delay;
 int			nodedb_drain_timeout;
@@ -766,6 +768,10 @@ static const Setting settings[] = {
 	 "Disables one safeguard of writes to remote shards (for developers).",
 	 "Tests use this setting to show that they detect wrong results. Never set it in production.",
 	 ENUM_VALUE(PLANTED(remote_bug), REMOTE_BUG_NONE, remote_bug_options)},
+	{"nodedb.debug_channel_threshold", PGC_SUSET, HIDDEN,
+	 "Sets after how many relayed requests a session connects to a branch (for developers).",
+	 "With -1, all requests pass through the raft workers.",
+	 INT_VALUE(&nodedb_channel_threshold, 100, -1, PG_INT32_MAX)},
 	{"nodedb.debug_batch_rows", PGC_SUSET, HIDDEN,
 	 "Limits the number of rows in a batch of remote writes (for developers).",
 	 "Tests use this setting to reach the ends of batches with few rows. 0 means no limit.",

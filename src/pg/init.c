@@ -60,6 +60,7 @@
 #include "state/commit/transaction_limits.h"
 #include "scale/keys/keys.h"
 #include "scale/pushdown/pushdown.h"
+#include "scale/remote/lanes.h"
 #include "scale/remote/link_port.h"
 #include "scale/remote/read_spread.h"
 #include "scale/remote/remote.h"
@@ -102,6 +103,7 @@ static const ShmemModule modules[] = {
 	{routes_shmem_size, routes_shmem_init},
 	{size_notes_shmem_size, size_notes_shmem_init},
 	{link_shmem_size, link_shmem_init, link_rings_size},
+	{lanes_shmem_size, lanes_shmem_init},
 	{move_shmem_size, move_shmem_init},
 	{remote_counters_shmem_size, remote_counters_shmem_init},
 	{bulk_shmem_size, bulk_shmem_init},

@@ -393,6 +393,11 @@ static void detour_destroy(Transport *t)
 	nd_free(d);
 }
 
+Transport *detour_links(Transport *t)
+{
+	return links_of(t);
+}
+
 void detour_tick(Transport *t)
 {
 	Detour *d = (Detour *) t;

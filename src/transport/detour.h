@@ -35,4 +35,7 @@ NdStatus detour_create(const DetourConfig *detour_config, const TransportConfig 
  */
 void detour_tick(Transport *t);
 
+/* The transport that create_links() has returned. */
+Transport *detour_links(Transport *t);
+
 #endif

@@ -19,6 +19,8 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
+#include "channel.h"
+
 #define KEPT_BYTES_MAX (1U << 20) /* a larger buffer is freed when it is empty */
 #define TLS_HANDSHAKE_RECORD 0x16
 
@@ -220,6 +222,8 @@ static size_t consume_preamble(Tcp *tcp, Conn *c, const uint8_t *data, size_t le
 {
 	if (len < PREAMBLE_MAGIC_BYTES)
 		return 0;
+	if (memcmp(data, CHANNEL_MAGIC, PREAMBLE_MAGIC_BYTES) == 0 && !c->dialled)
+		return tcp__channel_called(tcp, c, data, len);
 	if (memcmp(data, FORWARDING_MAGIC, PREAMBLE_MAGIC_BYTES) == 0 && !c->dialled)
 	{
 		if (len < FORWARDING_PREAMBLE_BYTES)

@@ -234,6 +234,11 @@ void tcp__request_foreign(Tcp *tcp, Conn *c, bool is_node);
 int64_t tcp__requests_timers(Tcp *tcp);
 void tcp__requests_free(Tcp *tcp);
 
+/* ---- channels (tcp_channel.c) ---- */
+
+/* Handle a caller that has sent CHANNEL_MAGIC. Returns the number of bytes consumed. */
+size_t tcp__channel_called(Tcp *tcp, Conn *c, const uint8_t *data, size_t len);
+
 /* ---- moving a link to TLS (tcp_upgrade.c) ---- */
 
 bool tcp__upgrade_is_due(const Tcp *tcp, const Peer *peer);
@@ -258,6 +263,7 @@ struct Peer
 	bool try_legacy;		   /* the next attempt opens a legacy connection */
 	uint32_t incarnation;	   /* of the connection */
 	uint32_t incarnation_seen; /* the highest one */
+	uint64_t connection_count;
 	Dialer dialer;
 	int64_t redial_at;
 	int64_t redial_ms;

@@ -276,6 +276,7 @@ void tcp__peer_up(Tcp *tcp, Conn *c)
 	if (peer->opening == c)
 		peer->opening = NULL;
 	peer->active = c;
+	peer->connection_count++;
 	tcp__wake_at(tcp, tcp->now + tcp->config.keepalive_ms / 2);
 	if (c->carrier != NULL)
 		tcp__log(tcp, 1, "the connection to node %u uses gRPC", peer->id);

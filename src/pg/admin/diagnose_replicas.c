@@ -314,6 +314,8 @@ void replica_metrics(MetricSink sink, void *arg)
 		 "data groups that are overdue in applying their part of a committed transaction");
 	sink(arg, "nodedb_remote_requests_total", pg_atomic_read_u64(&link_shared->requests),
 		 "requests that this node's sessions have sent to the replicas of remote shards");
+	sink(arg, "nodedb_relayed_requests_total", pg_atomic_read_u64(&link_shared->relayed_requests),
+		 "requests to remote shards that have passed through this node's raft worker");
 	sink(arg, "nodedb_remote_rows_total", remote_rows_total(),
 		 "rows of remote shards that this node's sessions have read or written");
 }

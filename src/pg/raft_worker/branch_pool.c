@@ -9,6 +9,9 @@
  * admitted last had at least k, and now has more. Such a chain of waits cannot be a cycle. The
  * reserve is a quarter of the pool at most.
  *
+ * A process with a lane takes its links from its channels, under the same rule. It loses the lane if
+ * it is idle and a relayed link can get no other process.
+ *
  * Invariants:
  * 1. A process gets a link only after it has finished the previous one, and never after it has been
  *    asked to exit.
@@ -16,6 +19,7 @@
  */
 #include "branch_pool.h"
 
+#include "scale/remote/lanes.h"
 #include "state/worker/database_workers.h"
 #include "worker.h"
 #include "state/worker/worker_slots.h"
@@ -24,7 +28,7 @@
 
 #include <signal.h>
 
-#define RESERVE_DIVISOR 4
+#define LANES_PERCENT 75 /* of the pool */
 #define IDLE_MS 10000
 #define ROLLBACK_MS 20 /* so long, waiting for a rollback is cheaper than starting a process */
 
@@ -42,6 +46,7 @@ static PooledBranch *pool = NULL; /* process life; numbered like the shared slot
 static int pool_end = 0;		  /* the slots from here on are free */
 static uint64 pass = 0;
 static uint64 pass_ms;
+static bool is_full; /* a link of this pass must wait for another link to end */
 
 static bool has_finished(const PooledBranch *branch)
 {
@@ -86,6 +91,8 @@ static void interrupt_branch(const PooledBranch *branch)
 
 static void dismiss_branch(PooledBranch *branch)
 {
+	if (!lanes_revoke(branch->slot))
+		return;
 	pg_atomic_write_u32(&branch->slot->must_exit, 1);
 	wake_branch(branch);
 }
@@ -102,6 +109,9 @@ static bool start_branch(int number, Oid database)
 	pg_atomic_init_u32(&slot->serving, 0);
 	pg_atomic_init_u32(&slot->pid, 0);
 	pg_atomic_init_u32(&slot->exited, 0);
+	SpinLockInit(&slot->lock);
+	slot->is_direct = false;
+	slot->lane = 0;
 	pool[number] = (PooledBranch){.slot = slot, .database = database};
 	if (!worker_start_with(WORKER_BRANCH, database, &number, sizeof(number), &pool[number].handle))
 		return false;
@@ -132,8 +142,23 @@ static void make_room(void)
 	dismiss_branch(oldest);
 }
 
-static PooledBranch *find_branch(Oid database)
+static bool has_lane(const PooledBranch *branch)
 {
+	return branch->handle != NULL && branch->slot->lane != 0;
+}
+
+static PooledBranch *find_lane(NdNodeId node, const LinkOpen *open)
+{
+	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
+		if (has_lane(branch) && branch->slot->lane == open->lane && branch->slot->node == node &&
+			branch->database == open->database && !is_leaving(branch))
+			return branch;
+	return NULL;
+}
+
+static PooledBranch *find_branch(Oid database, bool is_for_lane)
+{
+	PooledBranch *of_lane = NULL;
 	PooledBranch *rolling_back = NULL;
 	int number = 0;
 
@@ -142,12 +167,19 @@ static PooledBranch *find_branch(Oid database)
 		if (branch->handle == NULL || branch->owner != NULL || branch->database != database ||
 			is_leaving(branch))
 			continue;
+		if (has_lane(branch))
+		{
+			if (has_finished(branch) &&
+				(of_lane == NULL || branch->slot->lane > of_lane->slot->lane))
+				of_lane = branch;
+			continue;
+		}
 		if (has_finished(branch))
 			return branch;
 		if (branch->awaited_in_pass != pass && pass_ms < branch->released_ms + ROLLBACK_MS)
 			rolling_back = branch;
 	}
-	if (rolling_back != NULL)
+	if (rolling_back != NULL && !is_for_lane)
 	{
 		rolling_back->awaited_in_pass = pass;
 		return NULL;
@@ -157,8 +189,27 @@ static PooledBranch *find_branch(Oid database)
 	if (number < worker_slots_branches_max() && !database_workers->starved &&
 		start_branch(number, database))
 		return &pool[number];
+	if (is_for_lane)
+		return NULL;
+	if (of_lane != NULL && lanes_revoke(of_lane->slot))
+		return of_lane;
+	is_full = true;
 	make_room();
 	return NULL;
+}
+
+static PooledBranch *find_branch_for_lane(NdNodeId node, const LinkOpen *open)
+{
+	PooledBranch *branch = find_lane(node, open);
+	int count = 0;
+
+	if (branch != NULL)
+		return lanes_revoke(branch->slot) ? branch : NULL;
+	for (int i = 0; i < pool_end; i++)
+		count += has_lane(&pool[i]);
+	return count < worker_slots_branches_max() * LANES_PERCENT / 100
+			   ? find_branch(open->database, true)
+			   : NULL;
 }
 
 void branch_pool_begin_pass(uint64 now_ms)
@@ -168,31 +219,38 @@ void branch_pool_begin_pass(uint64 now_ms)
 									  worker_slots_branches_max() * sizeof(PooledBranch));
 	pass++;
 	pass_ms = now_ms;
+	is_full = false;
 }
 
-bool branch_pool_admits(uint32 other_branches)
+void branch_pool_end_pass(void)
 {
-	int size = worker_slots_branches_max();
-	int64 reserve = Min((int) nodedb_shared->n_members - 2, size / RESERVE_DIVISOR);
-
-	return size - (int64) pg_atomic_read_u32(&link_shared->open_branches) >
-		   Max(reserve - other_branches, 0);
+	pg_atomic_write_u32(&link_shared->pool_is_full, is_full);
 }
 
-PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open, void *owner)
+PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open,
+								 uint32 other_branches, void *owner)
 {
-	PooledBranch *branch = find_branch(open->database);
+	PooledBranch *branch;
 
-	if (branch == NULL)
+	if (!link_admit(other_branches))
+	{
+		is_full = true;
 		return NULL;
+	}
+	branch =
+		open->lane != 0 ? find_branch_for_lane(node, open) : find_branch(open->database, false);
+	if (branch == NULL)
+	{
+		(void) pg_atomic_fetch_sub_u32(&link_shared->open_branches, 1);
+		return NULL;
+	}
 	branch->owner = owner;
 	branch->slot->node = node;
 	branch->slot->coordinator_pid = open->pid;
 	branch->slot->link = link;
 	pg_atomic_write_u32(&branch->slot->canceled, 0);
 	/* The link's first record wakes the process. */
-	(void) pg_atomic_fetch_add_u32(&branch->slot->assigned, 1);
-	(void) pg_atomic_fetch_add_u32(&link_shared->open_branches, 1);
+	lanes_assign(branch->slot, open->lane);
 	return branch;
 }
 
@@ -212,6 +270,68 @@ void branch_pool_release(PooledBranch *branch, uint64 now_ms)
 	wake_branch(branch);
 }
 
+/* ---- branches of lanes ---- */
+
+bool branch_pool_has_lane(NdNodeId node, const LinkOpen *open)
+{
+	return find_lane(node, open) != NULL;
+}
+
+bool branch_pool_next_direct(DirectLinkScan *scan)
+{
+	while (scan->next < pool_end)
+	{
+		const PooledBranch *branch = &pool[scan->next++];
+
+		if (!has_lane(branch))
+			continue;
+		scan->node = branch->slot->node;
+		scan->link = lanes_direct_link(branch->slot, &scan->opened_ms);
+		if (scan->link != 0)
+			return true;
+	}
+	return false;
+}
+
+void branch_pool_end_direct(NdNodeId node, uint64 link)
+{
+	for (DirectLinkScan scan = {0}; branch_pool_next_direct(&scan);)
+	{
+		const PooledBranch *branch = &pool[scan.next - 1];
+
+		if (scan.node != node || scan.link != link || !lanes_end_link(branch->slot, link))
+			continue;
+		interrupt_branch(branch);
+		wake_branch(branch);
+	}
+}
+
+PooledBranch *branch_pool_take_over(NdNodeId node, uint64 link, const LinkOpen *open, void *owner,
+									uint64 *opened_ms)
+{
+	PooledBranch *branch = find_lane(node, open);
+
+	if (branch == NULL || !lanes_take_link(branch->slot, link))
+		return NULL;
+	branch->owner = owner;
+	*opened_ms = branch->slot->opened_ms;
+	return branch;
+}
+
+/* Note the branch's last use, and return whether it has a link that the relay does not know. */
+static bool follow_lane(PooledBranch *branch, bool stopped, uint64 now_ms)
+{
+	uint64 opened_ms;
+	uint64 link = lanes_direct_link(branch->slot, &opened_ms);
+
+	branch->released_ms = Max(branch->released_ms, link != 0 ? now_ms : opened_ms);
+	if (link != 0 && stopped)
+		(void) lanes_end_link(branch->slot, link);
+	return link != 0 && !stopped;
+}
+
+/* ---- ending processes ---- */
+
 bool branch_pool_reap(uint64 now_ms, void (*lose)(void *owner))
 {
 	bool slot_wanted = database_workers->starved;
@@ -225,6 +345,8 @@ bool branch_pool_reap(uint64 now_ms, void (*lose)(void *owner))
 			continue;
 		stopped = pg_atomic_read_u32(&branch->slot->pid) == 0 &&
 				  GetBackgroundWorkerPid(branch->handle, &pid) == BGWH_STOPPED;
+		if (has_lane(branch) && follow_lane(branch, stopped, now_ms))
+			continue;
 		if (branch->owner != NULL && (stopped || is_leaving(branch)))
 			lose(branch->owner);
 		if (stopped)

@@ -8,6 +8,9 @@
  *   LINK_CLOSE was dropped. That node answers every record with LINK_CLOSE.
  * - the other node is disconnected or silent, or the process at either end exits.
  *
+ * A link on a channel is unknown here until it moves (remote/link_direct.c). Its branch's node ends
+ * it under the same conditions, and sends LINK_INQUIRE instead of pings.
+ *
  * Invariants:
  * 1. A process receives a prefix of the records that the other end has sent.
  * 2. The queues hold about LINK_WINDOW_BYTES for each link and direction at most.
@@ -17,14 +20,13 @@
 #include "link_relay.h"
 
 #include "branch_pool.h"
-#include "state/member/health.h"
+#include "lane_peers.h"
 #include "node/conflicts.h"
 #include "node/messages.h"
-#include "state/applier/stuck.h"
+#include "scale/remote/lanes.h"
 #include "util/hash_table.h"
 #include "util/monotonic.h"
 #include "worker.h"
-#include "state/worker/worker_slots.h"
 
 #include "lib/ilist.h"
 #include "utils/memutils.h"
@@ -79,6 +81,7 @@ typedef struct LinkKey
 typedef struct RelayLink
 {
 	LinkKey key;
+	LinkOpen open;
 	Peer *peer;
 	uint32 sent; /* the next sequence numbers */
 	uint32 received;
@@ -91,7 +94,6 @@ typedef struct RelayLink
 
 	PooledBranch *branch;	 /* at the branch, like all that follow */
 	dlist_node waiting_node; /* in `waiting` while `branch` is NULL */
-	LinkOpen open;
 	uint32 other_branches;
 	uint64 opened_ms;
 	uint32 canceled;
@@ -107,6 +109,8 @@ static bool assigns = false; /* a link has started to wait */
 static uint64 clock_ms;
 static uint64 check_ms = 0;
 static uint64 assigned_ms = 0;
+static uint64 inquire_ms = 0;
+static uint64 publish_ms = 0; /* 0: there has never been a link */
 
 /* ---- queues ---- */
 
@@ -286,19 +290,6 @@ static void lose_link_of_branch(void *link)
 	lose_link(link, LINK_LOST);
 }
 
-/*
- * A drained node still serves, and so does one that lacks a majority in some group. After a refusal,
- * the coordinator tries another replica. A stuck node would make it wait for entries that the node
- * does not apply, although another replica has them.
- */
-static bool can_serve(void)
-{
-	return worker_slots_branches_max() > 0 &&
-		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		   pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 && !stuck_now() &&
-		   pg_atomic_read_u32(&nodedb_health->removed) == 0;
-}
-
 /* ---- records of this node's processes ---- */
 
 static void read_port(int port)
@@ -315,8 +306,15 @@ static void read_port(int port)
 			record.kind == LINK_OPEN ? add_link(&key) : hash_search(links, &key, HASH_FIND, NULL);
 
 		link_port_read(port, LINK_OUT, &record, payload);
+		if (link == NULL && record.kind == LINK_CLOSE)
+			enqueue_record(&find_peer(record.peer)->queue, &record, NULL);
 		if (link == NULL)
 			continue;
+		if (record.kind == LINK_OPEN)
+			memcpy(&link->open, payload, record.len);
+		if (record.kind == LINK_FIRST && !record.from_branch &&
+			link->open.purpose != LINK_OFFERS_CHANNEL)
+			(void) pg_atomic_fetch_add_u64(&link_shared->relayed_requests, 1);
 		link->port = port;
 		if (!link->lost && !is_connected(link->peer))
 		{
@@ -333,16 +331,49 @@ static void read_port(int port)
 
 /* ---- records of other nodes ---- */
 
-static void accept_link(const LinkKey *key, uint32 other_branches, const uint8 *payload)
+/* Returns false if the link is refused. */
+static bool accept_link(const LinkKey *key, const LinkRecord *record, const uint8 *payload)
 {
-	RelayLink *link = add_link(key);
+	RelayLink *link;
 
-	memcpy(&link->open, payload, sizeof(LinkOpen));
-	link->other_branches = other_branches;
+	if ((record->len != sizeof(LinkOpen) && record->len != offsetof(LinkOpen, lane)) ||
+		!link_can_serve())
+		return false;
+	link = add_link(key);
+	memcpy(&link->open, payload, record->len);
+	link->other_branches = record->value;
 	link->received = 1;
 	link->opened_ms = clock_ms;
+	if (link->open.lane != 0 && link->open.purpose != LINK_OFFERS_CHANNEL)
+	{
+		link->branch =
+			branch_pool_take_over(key->peer, key->id, &link->open, link, &link->opened_ms);
+		link->open.lane = 0;
+	}
+	if (link->branch != NULL)
+		return true;
 	dlist_push_tail(&waiting, &link->waiting_node);
 	assigns = true;
+	if (link->open.purpose == LINK_RESUMES)
+		lose_link(link, LINK_LOST);
+	return true;
+}
+
+static void receive_for_unknown_link(Peer *peer, const LinkKey *key, const LinkRecord *record,
+									 const uint8 *payload)
+{
+	LinkRecord refusal = {.id = record->id,
+						  .kind = LINK_CLOSE,
+						  .value = LINK_LOST,
+						  .from_branch = (uint8) key->at_branch};
+
+	if ((record->kind == LINK_OPEN && key->at_branch && accept_link(key, record, payload)) ||
+		(record->kind == LINK_INQUIRE && lanes_have_link(peer->id, record->id)))
+		return;
+	if (record->kind != LINK_CLOSE)
+		enqueue_record(&peer->queue, &refusal, NULL);
+	else if (key->at_branch)
+		branch_pool_end_direct(peer->id, record->id);
 }
 
 static void receive_record(Peer *peer, const LinkRecord *record, const uint8 *payload)
@@ -350,19 +381,8 @@ static void receive_record(Peer *peer, const LinkRecord *record, const uint8 *pa
 	LinkKey key = {record->id, peer->id, !record->from_branch};
 	RelayLink *link = hash_search(links, &key, HASH_FIND, NULL);
 
-	if (link == NULL || link->lost)
-	{
-		LinkRecord refusal = {.id = record->id,
-							  .kind = LINK_CLOSE,
-							  .value = LINK_LOST,
-							  .from_branch = (uint8) key.at_branch};
-
-		if (record->kind == LINK_OPEN && key.at_branch && record->len == sizeof(LinkOpen) &&
-			can_serve())
-			accept_link(&key, record->value, payload);
-		else if (record->kind != LINK_CLOSE)
-			enqueue_record(&peer->queue, &refusal, NULL);
-	}
+	if (link == NULL || link->lost || record->kind == LINK_INQUIRE)
+		receive_for_unknown_link(peer, &key, record, payload);
 	else if (record->kind == LINK_CLOSE)
 		end_link_here(link, record->value);
 	else if (record->sequence != link->received++)
@@ -424,18 +444,20 @@ static void assign_branches(void)
 	{
 		RelayLink *link = dlist_container(RelayLink, waiting_node, iter.cur);
 
-		if (branch_pool_admits(link->other_branches))
-			link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open, link);
+		link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open,
+										  link->other_branches, link);
 		if (link->branch != NULL)
 		{
 			dlist_delete(&link->waiting_node);
 			if (link->canceled != 0)
 				branch_pool_cancel(link->branch, link->canceled);
 		}
-		else if (clock_ms >= link->opened_ms + link->open.timeout_ms)
+		else if (clock_ms >= link->opened_ms + link->open.timeout_ms ||
+				 (link->open.lane != 0 && !branch_pool_has_lane(link->key.peer, &link->open)))
 			lose_link(link, LINK_NO_BRANCH);
 	}
 	pg_atomic_write_u32(&link_shared->links_wait, !dlist_is_empty(&waiting));
+	branch_pool_end_pass();
 	assigns = false;
 	assigned_ms = clock_ms;
 }
@@ -455,7 +477,7 @@ static bool check_links(void)
 		if (link->lost)
 			continue;
 		if (!is_connected(link->peer) || clock_ms >= link->peer->heard_ms + SILENCE_MS ||
-			(link->key.at_branch && !can_serve()))
+			(link->key.at_branch && !link_can_serve()))
 			lose_link(link, LINK_LOST);
 		else if (clock_ms >= link->sent_ms + PING_MS)
 			send_record(link, (LinkRecord){.kind = LINK_PING}, NULL);
@@ -472,12 +494,36 @@ static bool check_links(void)
 	return any;
 }
 
+static void check_direct_links(void)
+{
+	bool inquires = clock_ms >= inquire_ms;
+
+	if (inquires)
+		inquire_ms = clock_ms + PING_MS;
+	for (DirectLinkScan scan = {0}; branch_pool_next_direct(&scan);)
+	{
+		Peer *peer = find_peer(scan.node);
+
+		if (!is_connected(peer) || !link_can_serve())
+			branch_pool_end_direct(scan.node, scan.link);
+		else if (inquires && clock_ms >= scan.opened_ms + CHECK_MS)
+			enqueue_record(
+				&peer->queue,
+				&(LinkRecord){.id = scan.link, .kind = LINK_INQUIRE, .from_branch = true}, NULL);
+	}
+}
+
 void link_relay_turn(uint64 now_ms)
 {
 	bool pool_changed;
 	dlist_iter iter;
 
 	link_port_visit_written(read_port);
+	if ((active || publish_ms != 0) && now_ms >= publish_ms)
+	{
+		publish_ms = now_ms + TICK_MS;
+		lane_peers_publish();
+	}
 	if (!active)
 		return;
 	clock_ms = Max(clock_ms, now_ms);
@@ -487,11 +533,13 @@ void link_relay_turn(uint64 now_ms)
 	{
 		check_ms = clock_ms + CHECK_MS;
 		active = branch_pool_reap(clock_ms, lose_link_of_branch);
+		check_direct_links();
 		active |= check_links();
 	}
 	else if (pool_changed)
 		(void) branch_pool_reap(clock_ms, lose_link_of_branch);
-	if (!dlist_is_empty(&waiting) && (assigns || pool_changed || clock_ms >= assigned_ms + TICK_MS))
+	if ((!dlist_is_empty(&waiting) || pg_atomic_read_u32(&link_shared->pool_is_full) != 0) &&
+		(assigns || pool_changed || clock_ms >= assigned_ms + TICK_MS))
 		assign_branches();
 	deliver_backlog();
 	dlist_foreach (iter, &peers)
@@ -510,6 +558,8 @@ uint32 link_relay_count_branches(uint64 opened_before_ms)
 	hash_seq_init(&scan, links);
 	while ((link = hash_seq_search(&scan)) != NULL)
 		count += link->key.at_branch && link->opened_ms < opened_before_ms;
+	for (DirectLinkScan direct = {0}; branch_pool_next_direct(&direct);)
+		count += direct.opened_ms < opened_before_ms;
 	return count;
 }
 

@@ -25,7 +25,7 @@ extern void branch_check_idle(void);
 
 /* ---- worker.c ---- */
 
-/* Send a message to the coordinator. A lost link discards it. */
-extern void branch_send(const char *data, Size len);
+/* Send a message to the coordinator. A lost link discards it. See also link_send_last(). */
+extern void branch_send(const char *data, Size len, bool may_be_last);
 
 #endif

@@ -64,6 +64,11 @@ static void close_cursor(BranchCursor *cursor)
 	MemoryContextDelete(cursor->context);
 }
 
+bool cursors_any_is_open(void)
+{
+	return cursors != NIL;
+}
+
 void cursors_close(int number)
 {
 	BranchCursor *cursor = find_cursor(number);

@@ -27,6 +27,7 @@ extern void *cursors_create(Size size);
 extern void *cursors_find(int number);
 /* Does nothing if the cursor has ended. */
 extern void cursors_close(int number);
+extern bool cursors_any_is_open(void);
 /*
  * Read the cursor in a subtransaction. Returns NULL, or an encoded error that can wait until the
  * coordinator wants the row that caused it. Other errors, such as a cancellation, are raised.

@@ -18,6 +18,7 @@
 #include "locks/waiting.h"
 #include "scale/moves/moves.h"
 #include "scale/remote/group_sizes.h"
+#include "scale/pushdown/message.h"
 #include "scale/remote/bundle.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
@@ -305,6 +306,13 @@ static void handle_error(StringInfo reply, bool whole)
 	RESUME_INTERRUPTS();
 }
 
+static bool has_all_rows(const StringInfoData *body)
+{
+	return status == REMOTE_OK && !cursors_any_is_open() &&
+		   (branch_request.service != REMOTE_SERVICE_FRAGMENT ||
+			body->data[0] == FRAGMENT_FINISHED);
+}
+
 static void send_reply(const StringInfoData *body)
 {
 	StringInfoData message;
@@ -323,7 +331,7 @@ static void send_reply(const StringInfoData *body)
 	}
 	appendBinaryStringInfo(&message, body->data, body->len);
 	HOLD_CANCEL_INTERRUPTS();
-	branch_send(message.data, message.len);
+	branch_send(message.data, message.len, has_all_rows(body));
 	RESUME_CANCEL_INTERRUPTS();
 }
 

@@ -1,6 +1,6 @@
 /*
- * worker.c: the process of a branch. It serves the links that the raft worker assigns to it, one
- * after another (raft_worker/branch_pool.c).
+ * worker.c: the process of a branch. It serves the links that the raft worker assigns to it
+ * (raft_worker/branch_pool.c) and those that arrive on its channels, one after another.
  *
  * Invariants:
  * 1. A cancel interrupt is served only inside branch_serve(), which catches the error.
@@ -10,11 +10,11 @@
  */
 #include "branch.h"
 
+#include "scale/remote/channels.h"
 #include "scale/remote/link.h"
 #include "scale/remote/link_port.h"
 #include "state/worker/background.h"
 #include "shmem.h"
-#include "util/latch_sleep.h"
 
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -55,16 +55,17 @@ static void handle_cancel_signal(SIGNAL_ARGS)
 	errno = saved_errno;
 }
 
-void branch_send(const char *data, Size len)
+void branch_send(const char *data, Size len, bool may_be_last)
 {
 	HOLD_CANCEL_INTERRUPTS();
-	link_send(current_link, data, len);
+	if (!may_be_last || !link_send_last(current_link, data, len))
+		link_send(current_link, data, len);
 	RESUME_CANCEL_INTERRUPTS();
 }
 
 static void wait_for_work(void)
 {
-	latch_wait(IDLE_POLL_MS, wait_event);
+	channels_wait(IDLE_POLL_MS, wait_event);
 	HOLD_CANCEL_INTERRUPTS();
 	QueryCancelPending = false;
 	CHECK_FOR_INTERRUPTS();
@@ -92,10 +93,8 @@ static void serve_link(MemoryContext context)
 	char name[NAMEDATALEN];
 	uint32 served = 0;
 
-	pg_read_barrier();
 	snprintf(name, sizeof(name), "node %u, pid %d", slot->node, slot->coordinator_pid);
 	pgstat_report_appname(name);
-	current_link = link_accept(slot->node, slot->link, link_has_ended);
 	while (!link_has_ended())
 	{
 		Size len;
@@ -161,7 +160,8 @@ void nodedb_branch_main(Oid database, MemoryContext context)
 	while (pg_atomic_read_u32(&slot->must_exit) == 0)
 	{
 		background_reload_config();
-		if (pg_atomic_read_u32(&slot->assigned) != pg_atomic_read_u32(&slot->finished))
+		current_link = link_accept(slot);
+		if (current_link != NULL)
 		{
 			serve_link(context);
 			(void) pg_atomic_fetch_add_u32(&slot->finished, 1);

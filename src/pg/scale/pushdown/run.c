@@ -19,6 +19,7 @@
 
 #include "capture/readset.h"
 #include "state/member/cluster_version.h"
+#include "scale/remote/only_scan.h"
 #include "scale/remote/protocol.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/view.h"
@@ -331,6 +332,7 @@ void run_start(const List *states)
 		calls[i].request = build_open_request(state);
 		calls[i].tail = &state->sent->bytes;
 	}
+	remote_set_only_request(count == 1 && only_scan_find() == linitial(to_send));
 	remote_call_many(REMOTE_SERVICE_FRAGMENT, calls, count);
 	for (int i = 0; i < count; i++)
 	{
@@ -343,6 +345,7 @@ void run_start(const List *states)
 		state->is_started = true;
 		state->has_all_rows = state->cursor == 0;
 	}
+	remote_set_only_request(false);
 	MemoryContextDelete(MemoryContextSwitchTo(caller));
 }
 

@@ -180,7 +180,9 @@ void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirec
 	request_put_snapshot(request, snapshot);
 	pq_sendbyte(&request->bytes, ScanDirectionIsBackward(direction));
 	pq_sendint32(&request->bytes, cursor->limit);
+	remote_set_only_request(request->is_only && !cursor->for_change);
 	reply = request_send(request, false);
+	remote_set_only_request(false);
 	if (cursor->pin.group == 0)
 		remote_pin(&cursor->pin, request->group);
 	cursor->number = (int) pq_getmsgint(reply, 4);

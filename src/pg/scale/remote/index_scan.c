@@ -10,6 +10,7 @@
  */
 #include "index_limits.h"
 #include "insert_batch.h"
+#include "only_scan.h"
 #include "storage_internal.h"
 
 #include "state/replica/row_storage.h"
@@ -19,6 +20,7 @@
 #include "access/htup_details.h"
 #include "access/relscan.h"
 #include "access/stratnum.h"
+#include "catalog/pg_am_d.h"
 #include "libpq/pqformat.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -112,6 +114,16 @@ static void put_conditions(StringInfo out, IndexScanDesc scan, RemoteFetch *fetc
 	protocol_put_keys(out, scan->indexRelation, keys, count);
 }
 
+/* A recheck would evaluate the conditions, which may call functions. */
+static bool is_only_scan(IndexScanDesc scan, const RemoteFetch *fetch)
+{
+	const PlanState *node = only_scan_find();
+
+	return node != NULL && IsA(node, IndexScanState) &&
+		   ((const IndexScanState *) node)->iss_ScanDesc == scan && !fetch->lacks_keys &&
+		   scan->indexRelation->rd_rel->relam == BTREE_AM_OID;
+}
+
 static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection direction)
 {
 	const StringInfoData *filter;
@@ -129,6 +141,7 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 	put_conditions(&request.bytes, scan, fetch);
 	/* The filter must not see a row that one of the missing conditions excludes. */
 	request_put_filter(&request, fetch->lacks_keys ? NULL : filter);
+	request.is_only = is_only_scan(scan, fetch);
 	cursor_start(fetch->cursor, &request, scan->xs_snapshot, direction);
 }
 

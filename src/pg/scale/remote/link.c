@@ -1,6 +1,6 @@
 /*
  * link.c: a process's ends of its links (link.h). It cuts messages into records for the raft worker
- * (raft_worker/link_relay.c), and reassembles those that arrive.
+ * (raft_worker/link_relay.c) or a channel (link_direct.c), and reassembles those that arrive.
  *
  * Invariants:
  * 1. A process that waits reads the records of all its links and returns their credit. Two ends
@@ -9,26 +9,24 @@
  * 3. A record is consumed only after the memory for it has been allocated.
  * 4. While links are parked, only the timer's signal handler touches the links and the rings.
  */
-#include "link.h"
+#include "link_internal.h"
 
 #include "state/member/databases.h"
 #include "state/worker/workers.h"
-#include "link_port.h"
 #include "shmem.h"
-#include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
-#include "lib/ilist.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "utils/memutils.h"
 #include "utils/timeout.h"
+#include "utils/wait_event.h"
 
 #define CREDIT_BYTES_MIN (LINK_WINDOW_BYTES / 4)
 #define POLL_MS 1000	   /* notices a raft worker that has exited */
 #define QUIET_WAIT_MS 2000 /* for room in the ring, while interrupts cannot be served */
 #define PARK_MS 1000
-#define LINK_COUNTER_BITS 40 /* of an ID; the node's incarnation is in the others */
+#define CHANNEL_POLL_MS 50 /* notices a change of the peer's epochs */
 
 typedef struct Message
 {
@@ -38,32 +36,12 @@ typedef struct Message
 	Size filled;
 } Message;
 
-struct Link
-{
-	dlist_node node;
-	NdNodeId peer;
-	uint64 id;
-	LinkOpen open;
-	bool (*has_ended)(void); /* set only at a branch's end */
-	bool announced;			 /* the raft worker must be told when the coordinator closes it */
-	bool has_branch;		 /* a message has arrived */
-	bool awaits_check;
-	bool has_passed_check;
-	bool is_urgent;
-	bool is_spare;
-	bool was_reclaimed;
-	LinkLoss loss; /* 0 while the link works */
-	int64 credit;  /* bytes that may be sent now */
-	uint32 credit_owed;
-	uint32 messages_sent;
-	dlist_head messages; /* received; only the last one can be incomplete */
-};
+uint32 link__wait_event;
 
 static MemoryContext link_context =
 	NULL; /* process life: a link outlives its transaction's memory */
 static dlist_head links = DLIST_STATIC_INIT(links);
 static int link_count = 0;
-static uint32 wait_event;
 static volatile sig_atomic_t is_parked = false;
 static TimeoutId park_timeout = MAX_TIMEOUTS; /* not registered yet */
 
@@ -74,46 +52,72 @@ static int my_port(void)
 
 bool link_was_lost(Link *link)
 {
-	if (link->loss == 0 &&
-		(nodedb_shared->raft_pid == 0 || (link->has_ended != NULL && link->has_ended())))
+	if (link->loss == 0 && (nodedb_shared->raft_pid == 0 ||
+							(link->slot != NULL && pg_atomic_read_u32(&link->slot->ended) !=
+													   pg_atomic_read_u32(&link->slot->finished))))
 		link->loss = LINK_LOST;
 	return link->loss != 0;
 }
 
-static bool write_record(Link *link, LinkRecordKind kind, uint32 value, const void *payload,
-						 Size len)
+bool link__relay_record(Link *link, LinkRecordKind kind, uint32 value, const void *payload,
+						Size len)
 {
 	LinkRecord record = {.id = link->id,
 						 .peer = link->peer,
 						 .value = value,
 						 .len = (uint16) len,
 						 .kind = (uint8) kind,
-						 .from_branch = link->has_ended != NULL};
+						 .from_branch = link->slot != NULL};
 
 	return link_port_write(my_port(), LINK_OUT, &record, payload,
 						   kind == LINK_CLOSE ? 0 : link_count * sizeof(LinkRecord));
 }
 
-static void wake_relay(void)
+void link__wake_relay(void)
 {
 	link_port_wake_reader(my_port(), LINK_OUT);
 }
 
-static void disconnect_link(Link *link)
+static bool write_record(Link *link, LinkRecordKind kind, uint32 value, const void *payload,
+						 Size len)
+{
+	if (link->direct.channel == NULL)
+		return link__flush(link) && link__relay_record(link, kind, value, payload, len);
+	link__keep_record(
+		link,
+		(LinkRecord){.id = link->id, .value = value, .len = (uint16) len, .kind = (uint8) kind},
+		payload);
+	return true;
+}
+
+/* What a full channel does not take is sent during the next wait. */
+static void push_records(Link *link)
+{
+	if (link->direct.channel != NULL)
+		(void) link__flush(link);
+	else
+		link__wake_relay();
+}
+
+void link__disconnect(Link *link)
 {
 	if (link->announced)
 	{
-		(void) write_record(link, LINK_CLOSE, LINK_LOST, NULL, 0);
-		wake_relay();
+		(void) link__relay_record(link, LINK_CLOSE, LINK_LOST, NULL, 0);
+		link__wake_relay();
 	}
 	link->announced = false;
+	link__release_channel(link);
+	if (link->direct.peer != NULL)
+		lanes_release(link->direct.peer, link->open.lane);
+	link->direct.peer = NULL;
 	if (link->loss == 0)
 		link->loss = LINK_LOST;
 }
 
 /* ---- parking ---- */
 
-/* This is a signal handler. It only copies to the ring and sets a latch. */
+/* This is a signal handler. It only writes to memory and sets a latch. */
 static void reclaim_spare_links(void)
 {
 	dlist_iter iter;
@@ -126,7 +130,7 @@ static void reclaim_spare_links(void)
 
 		if (!link->is_spare)
 			continue;
-		disconnect_link(link);
+		link__disconnect(link);
 		link->was_reclaimed = true;
 	}
 }
@@ -218,7 +222,7 @@ static char *place_piece(Link *link, const LinkRecord *record)
 {
 	Message *message = incomplete_message(link);
 
-	if (record->kind == LINK_FIRST)
+	if (record->kind == LINK_FIRST || record->kind == LINK_LAST)
 	{
 		if (record->value >= MaxAllocSize)
 			return NULL;
@@ -249,46 +253,75 @@ static void return_credit(void)
 			continue;
 		if (write_record(link, LINK_CREDIT, link->credit_owed, NULL, 0))
 			link->credit_owed = 0;
-		wake_relay();
+		push_records(link);
 	}
+}
+
+char *link__take_record(Link *link, const LinkRecord *record)
+{
+	char *place = NULL;
+
+	if (record->kind == LINK_CREDIT)
+		link->credit += record->value;
+	else if (record->kind == LINK_CHECKED)
+	{
+		link->awaits_check = false;
+		link->has_passed_check = record->value != 0;
+	}
+	else if (record->kind == LINK_CLOSE)
+		link->loss = record->value == LINK_NO_BRANCH ? LINK_NO_BRANCH : LINK_LOST;
+	else if ((place = place_piece(link, record)) == NULL)
+		link->loss = LINK_LOST;
+	return place;
+}
+
+static void read_relayed_record(const LinkRecord *record)
+{
+	Link *link = find_link(record);
+	uint32 first_repeated = 0;
+	void *place = NULL;
+
+	if (link != NULL && link->loss == 0)
+	{
+		if (record->kind == LINK_MOVE && record->len == sizeof(first_repeated))
+			place = &first_repeated;
+		else if (link->direct.skip_count > 0)
+			link->direct.skip_count--;
+		else
+			place = link__take_record(link, record);
+	}
+	link_port_read(my_port(), LINK_IN, record, place);
+	if (place == &first_repeated)
+		link__follow_move(link, record->value, first_repeated);
 }
 
 static void read_records(void)
 {
 	LinkRecord record;
+	dlist_iter iter;
 
 	unpark_links();
 	while (link_port_peek(my_port(), LINK_IN, &record))
-	{
-		Link *link = find_link(&record);
-		char *place = NULL;
-
-		if (link != NULL && link->loss == 0)
-		{
-			if (record.kind == LINK_CREDIT)
-				link->credit += record.value;
-			else if (record.kind == LINK_CHECKED)
-			{
-				link->awaits_check = false;
-				link->has_passed_check = record.value != 0;
-			}
-			else if (record.kind == LINK_CLOSE)
-				link->loss = record.value == LINK_NO_BRANCH ? LINK_NO_BRANCH : LINK_LOST;
-			else if ((place = place_piece(link, &record)) == NULL)
-				link->loss = LINK_LOST;
-		}
-		link_port_read(my_port(), LINK_IN, &record, place);
-	}
+		read_relayed_record(&record);
+	dlist_foreach (iter, &links)
+		link__read_channel(dlist_container(Link, node, iter.cur));
 	return_credit();
 }
 
-static void wait_for_relay(void)
+static void wait_for_records(Link *link, uint64 ms)
 {
-	latch_wait(POLL_MS, wait_event);
+	bool may_move = link->direct.channel != NULL && link->slot == NULL;
+
+	if (may_move)
+		link__note_wait(link);
+	channels_wait((long) Min(ms, may_move ? CHANNEL_POLL_MS : POLL_MS), link__wait_event);
 }
 
 bool link_is_lost(Link *link)
 {
+	unpark_links();
+	if (link->direct.channel != NULL)
+		link->direct.channel->is_readable = true;
 	read_records();
 	return link_was_lost(link);
 }
@@ -307,11 +340,11 @@ LinkResult link_receive(Link *link, StringInfo into, int timeout_ms)
 		CHECK_FOR_INTERRUPTS();
 		if (now_ms >= deadline_ms)
 			return LINK_TIMED_OUT;
-		latch_wait((long) Min(POLL_MS, deadline_ms - now_ms), wait_event);
+		wait_for_records(link, deadline_ms - now_ms);
 	}
 	appendBinaryStringInfo(into, message->data, (int) message->len);
 	free_message(message);
-	link->has_branch = true;
+	link->messages_received++;
 	return LINK_RECEIVED;
 }
 
@@ -334,21 +367,26 @@ char *link_poll(Link *link, Size *len)
 
 /* ---- sending ---- */
 
-/* A quiet caller cannot read credit, so its short message may exceed the window. */
+/*
+ * A quiet caller cannot read credit, so its short message may exceed the window. It also needs the
+ * relay, because it awaits no answer and would not notice a failed channel.
+ */
 static bool send_record(Link *link, LinkRecordKind kind, uint32 value, const void *payload,
 						Size len, bool quiet)
 {
 	uint64 deadline_ms = 0;
 
+	if (quiet)
+		link__move(link);
 	while (!link_was_lost(link))
 	{
 		if ((quiet || link->credit > 0) && write_record(link, kind, value, payload, len))
 			return true;
-		wake_relay();
+		push_records(link);
 		if (quiet && deadline_ms == 0)
 			deadline_ms = monotonic_ms() + QUIET_WAIT_MS;
 		else if (quiet && monotonic_ms() >= deadline_ms)
-			disconnect_link(link);
+			link__disconnect(link);
 		else if (!quiet)
 		{
 			bool had_credit = link->credit > 0;
@@ -359,7 +397,7 @@ static bool send_record(Link *link, LinkRecordKind kind, uint32 value, const voi
 				continue;
 		}
 		if (link->loss == 0)
-			wait_for_relay();
+			wait_for_records(link, POLL_MS);
 	}
 	return false;
 }
@@ -373,9 +411,19 @@ static uint32 count_branches(void)
 	{
 		const Link *link = dlist_container(Link, node, iter.cur);
 
-		count += link->has_branch && link->loss == 0;
+		count += link->messages_received > 0 && link->loss == 0;
 	}
 	return count;
+}
+
+static void announce_link(Link *link, bool quiet)
+{
+	link->other_branches = link->is_urgent ? RAFT_MEMBERS_MAX : count_branches();
+	if (!quiet && link->open.lane == 0 && link->loss == 0)
+		link__choose_channel(link);
+	link->announced =
+		send_record(link, LINK_OPEN, link->other_branches, &link->open,
+					link->open.lane != 0 ? sizeof(LinkOpen) : offsetof(LinkOpen, lane), quiet);
 }
 
 static void send_message(Link *link, const char *data, Size len, bool quiet)
@@ -383,10 +431,8 @@ static void send_message(Link *link, const char *data, Size len, bool quiet)
 	Size sent = 0;
 
 	unpark_links();
-	if (link->has_ended == NULL && !link->announced)
-		link->announced =
-			send_record(link, LINK_OPEN, link->is_urgent ? RAFT_MEMBERS_MAX : count_branches(),
-						&link->open, sizeof(LinkOpen), quiet);
+	if (link->slot == NULL && !link->announced)
+		announce_link(link, quiet);
 	do
 	{
 		Size piece = Min(len - sent, LINK_PIECE_BYTES);
@@ -398,8 +444,12 @@ static void send_message(Link *link, const char *data, Size len, bool quiet)
 		sent += piece;
 	} while (sent < len);
 	link->messages_sent++;
-	wake_relay();
-	if (link->has_ended == NULL && worker_own_kind() != WORKER_STATISTICS)
+	push_records(link);
+	if (link->slot != NULL || link->open.purpose == LINK_OFFERS_CHANNEL)
+		return;
+	if (link->open.lane == 0)
+		link__count_relayed(link);
+	if (worker_own_kind() != WORKER_STATISTICS)
 		(void) pg_atomic_fetch_add_u64(&link_shared->requests, 1);
 }
 
@@ -413,16 +463,23 @@ void link_send_quietly(Link *link, const char *data, Size len)
 	send_message(link, data, len, true);
 }
 
+void link_expect_one_request(Link *link)
+{
+	if (!link->announced)
+		link->open.purpose = LINK_HAS_ONE_REQUEST;
+}
+
 bool link_excludes_conflicts(Link *link, NdGroupId group, const void *entry, Size len)
 {
 	unpark_links();
+	link__move(link);
 	link->awaits_check = true;
 	if (send_record(link, LINK_CHECK, group, entry, len, false))
-		wake_relay();
+		link__wake_relay();
 	while (!link_is_lost(link) && link->awaits_check)
 	{
 		CHECK_FOR_INTERRUPTS();
-		wait_for_relay();
+		wait_for_records(link, POLL_MS);
 	}
 	return !link->awaits_check && link->has_passed_check;
 }
@@ -431,7 +488,7 @@ void link_cancel(Link *link)
 {
 	unpark_links();
 	if (link->announced && send_record(link, LINK_CANCEL, link->messages_sent, NULL, 0, true))
-		wake_relay();
+		link__wake_relay();
 }
 
 /* ---- opening and closing ---- */
@@ -443,17 +500,21 @@ static void disconnect_at_exit(int code, Datum arg)
 
 	unpark_links();
 	dlist_foreach (iter, &links)
-		disconnect_link(dlist_container(Link, node, iter.cur));
+	{
+		link__close_directly(dlist_container(Link, node, iter.cur));
+		link__disconnect(dlist_container(Link, node, iter.cur));
+	}
 }
 
-static Link *add_link(NdNodeId peer, uint64 id)
+Link *link__add(NdNodeId peer, uint64 id)
 {
+	MemoryContext caller;
 	Link *link;
 
 	unpark_links();
 	if (link_context == NULL)
 	{
-		wait_event = pg_wait_event("NodedbRemoteRows");
+		link__wait_event = pg_wait_event("NodedbRemoteRows");
 		link_context =
 			AllocSetContextCreate(TopMemoryContext, "nodedb links", ALLOCSET_DEFAULT_SIZES);
 		on_shmem_exit(disconnect_at_exit, (Datum) 0);
@@ -462,6 +523,9 @@ static Link *add_link(NdNodeId peer, uint64 id)
 		elog(ERROR, "too many links to other nodes");
 	link = MemoryContextAlloc(link_context, sizeof(Link));
 	*link = (Link){.peer = peer, .id = id, .credit = LINK_WINDOW_BYTES};
+	caller = MemoryContextSwitchTo(link_context);
+	initStringInfo(&link->direct.kept);
+	MemoryContextSwitchTo(caller);
 	dlist_init(&link->messages);
 	dlist_push_tail(&links, &link->node);
 	link_count++;
@@ -474,30 +538,22 @@ Link *link_open(NdNodeId node, int wait_ms, bool is_urgent)
 					 .pid =
 						 MyProc->lockGroupLeader != NULL ? MyProc->lockGroupLeader->pid : MyProcPid,
 					 .timeout_ms = (uint32) wait_ms};
-	uint64 counter = pg_atomic_add_fetch_u64(&link_shared->links_opened, 1);
-	Link *link =
-		add_link(node, ((uint64) nodedb_shared->incarnation << LINK_COUNTER_BITS) + counter);
+	Link *link = link__add(node, link_new_id());
 
 	link->open = open;
 	link->is_urgent = is_urgent;
 	return link;
 }
 
-Link *link_accept(NdNodeId node, uint64 id, bool (*has_ended)(void))
-{
-	Link *link = add_link(node, id);
-
-	link->has_ended = has_ended;
-	return link;
-}
-
 void link_close(Link *link)
 {
 	unpark_links();
-	disconnect_link(link);
+	link__close_directly(link);
+	link__disconnect(link);
 	while (!dlist_is_empty(&link->messages))
 		free_message(dlist_head_element(Message, node, &link->messages));
 	dlist_delete(&link->node);
 	link_count--;
+	pfree(link->direct.kept.data);
 	pfree(link);
 }

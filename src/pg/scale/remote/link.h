@@ -2,7 +2,8 @@
  * link.h: the coordinator's end of the connection to a branch on another node.
  *
  * A link belongs to one transaction. It carries messages of any size in both directions, in order
- * and exactly once, until it is lost. The raft workers of the two nodes relay them.
+ * and exactly once, until it is lost. They travel on a channel between the two processes, or the
+ * raft workers of the two nodes relay them.
  */
 #ifndef NODEDB_REMOTE_LINK_H
 #define NODEDB_REMOTE_LINK_H
@@ -65,13 +66,20 @@ extern bool link_is_lost(Link *link);
  */
 extern void link_park(const List *spare_links);
 extern bool link_any_is_parked(void);
-/* Whether the timer has ended the link's branch. The link then counts as lost. */
+/* Whether the timer or a last reply has ended the link's branch. The link then counts as lost. */
 extern bool link_was_reclaimed(Link *link);
+
+/* Allow the branch to end with its first reply. This has no effect after the first message. */
+extern void link_expect_one_request(Link *link);
 
 /* ---- the branch's end (branch/worker.c) ---- */
 
-/* The link counts as lost as soon as `has_ended` returns true. */
-extern Link *link_accept(NdNodeId node, uint64 id, bool (*has_ended)(void));
+struct BranchSlot;
+
+/* The next link of this idle branch, or NULL. It counts as lost once the slot says that it ended. */
+extern Link *link_accept(struct BranchSlot *slot);
+/* Send a reply and end the link, if the coordinator allows that. Otherwise returns false. */
+extern bool link_send_last(Link *link, const char *data, Size len);
 /* The next message in memory that the caller must pfree(), or NULL if none is complete yet. */
 extern char *link_poll(Link *link, Size *len);
 /* Like link_is_lost(), but without reading, which could complete a message unnoticed. */

@@ -4,6 +4,8 @@
 #include "link_port.h"
 
 #include "shmem.h"
+#include "state/applier/stuck.h"
+#include "state/member/health.h"
 #include "state/worker/worker_slots.h"
 
 #include "miscadmin.h"
@@ -13,6 +15,8 @@
 #define ALL_RINGS_BYTES (16 << 20) /* exceeded only if the rings have their minimum size */
 #define RING_BYTES_MIN (8 << 10)
 #define RING_BYTES_MAX (64 << 10)
+#define RESERVE_DIVISOR 4
+#define LINK_COUNTER_BITS 40 /* of an ID; the node's incarnation is in the others */
 
 StaticAssertDecl(LINK_PIECE_BYTES + (LINKS_PER_PROCESS_MAX + 1) * sizeof(LinkRecord) <=
 					 RING_BYTES_MIN,
@@ -62,6 +66,8 @@ void link_shmem_init(void *at, bool found)
 		return;
 	pg_atomic_init_u64(&link_shared->links_opened, 0);
 	pg_atomic_init_u64(&link_shared->requests, 0);
+	pg_atomic_init_u64(&link_shared->relayed_requests, 0);
+	pg_atomic_init_u32(&link_shared->pool_is_full, 0);
 	pg_atomic_init_u32(&link_shared->open_branches, 0);
 	pg_atomic_init_u32(&link_shared->links_wait, 0);
 	pg_atomic_init_u32(&link_shared->pool_changed, 0);
@@ -74,6 +80,37 @@ void link_shmem_init(void *at, bool found)
 	}
 	for (int i = 0; i < map_words(); i++)
 		pg_atomic_init_u32(&written_map[i], 0);
+}
+
+uint64 link_new_id(void)
+{
+	return ((uint64) nodedb_shared->incarnation << LINK_COUNTER_BITS) +
+		   pg_atomic_add_fetch_u64(&link_shared->links_opened, 1);
+}
+
+/*
+ * A drained node still serves, and so does one that lacks a majority in some group. After a refusal,
+ * the coordinator tries another replica. A stuck node would make it wait for entries that the node
+ * does not apply, although another replica has them.
+ */
+bool link_can_serve(void)
+{
+	return worker_slots_branches_max() > 0 &&
+		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
+		   pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 && !stuck_now() &&
+		   pg_atomic_read_u32(&nodedb_health->removed) == 0;
+}
+
+bool link_admit(uint32 other_branches)
+{
+	int size = worker_slots_branches_max();
+	int64 reserve = Min((int) nodedb_shared->n_members - 2, size / RESERVE_DIVISOR);
+	uint32 open = pg_atomic_read_u32(&link_shared->open_branches);
+
+	while (size - (int64) open > Max(reserve - other_branches, 0))
+		if (pg_atomic_compare_exchange_u32(&link_shared->open_branches, &open, open + 1))
+			return true;
+	return false;
 }
 
 static BranchSlot *find_branch(int pid)

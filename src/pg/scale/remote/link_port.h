@@ -16,6 +16,7 @@
 #include "nodedb.h"
 
 #include "port/atomics.h"
+#include "storage/spin.h"
 
 #define LINK_FORMAT 1
 #define LINK_PIECE_BYTES 4000		   /* the largest payload of a record */
@@ -34,7 +35,14 @@ typedef enum LinkRecordKind
 	LINK_PING = 7,	 /* between raft workers: reveals a lost record or a forgotten link */
 	/* To the branch's raft worker, since 0.7: node_excludes_conflicts() for group `value`. */
 	LINK_CHECK = 8,
-	LINK_CHECKED = 9 /* `value` is the answer */
+	LINK_CHECKED = 9, /* `value` is the answer */
+	/*
+	 * The link leaves its channel, on which the coordinator has received `value` records. The
+	 * payload is the number of its next record. A branch sends an empty one to ask for this.
+	 */
+	LINK_MOVE = 10,
+	LINK_INQUIRE = 11, /* to the coordinator's raft worker: close the link unless a lane has it */
+	LINK_LAST = 12	   /* on a channel: a whole message, with which the branch has ended */
 } LinkRecordKind;
 
 typedef enum LinkLoss
@@ -48,21 +56,32 @@ typedef struct LinkRecord
 {
 	uint64 id;		 /* unique among all links that the coordinator's node has ever opened */
 	NdNodeId peer;	 /* the other node; the receiving raft worker sets it */
-	uint32 sequence; /* counts the link's records in one direction, from 0 */
+	uint32 sequence; /* counts the records sent, from 0; on a channel, those received */
 	uint32 value;
 	uint16 len; /* of the payload that follows */
 	uint8 kind;
 	uint8 from_branch;
 } LinkRecord;
 
+/* Why a link with a lane (lanes.h) is opened. */
+typedef enum LinkPurpose
+{
+	LINK_OFFERS_CHANNEL = 1,
+	LINK_RESUMES = 2,			/* it has left its channel, and needs the same branch */
+	LINK_RESUMES_OR_STARTS = 3, /* likewise, but that branch may not have begun it */
+	LINK_HAS_ONE_REQUEST = 4	/* on a channel: the branch may answer with LINK_LAST */
+} LinkPurpose;
+
 typedef struct LinkOpen
 {
 	Oid database;	   /* database ID */
 	int32 pid;		   /* of the coordinator, or of its parallel query's leader */
 	uint32 timeout_ms; /* how long to wait for a free branch */
+	uint16 lane;	   /* if 0, the payload ends before this field, as in release 0.6 */
+	uint16 purpose;
 } LinkOpen;
 
-StaticAssertDecl(sizeof(LinkRecord) == 24 && sizeof(LinkOpen) == 12, "these are wire formats");
+StaticAssertDecl(sizeof(LinkRecord) == 24 && sizeof(LinkOpen) == 16, "these are wire formats");
 
 typedef struct LinkRing
 {
@@ -83,12 +102,12 @@ typedef enum LinkDirection
  */
 typedef struct BranchSlot
 {
-	/* The raft worker writes these three before it increments `assigned`. */
+	/* These three are written before `assigned` is incremented. */
 	NdNodeId node;
 	int coordinator_pid;
 	uint64 link;
 
-	pg_atomic_uint32 assigned; /* raft worker, like the next three */
+	pg_atomic_uint32 assigned; /* raft worker or lanes.c, like the next three */
 	pg_atomic_uint32 ended;
 	pg_atomic_uint32 canceled; /* the number of a message of the current link, or 0 */
 	pg_atomic_uint32 must_exit;
@@ -98,20 +117,37 @@ typedef struct BranchSlot
 	pg_atomic_uint32 pid;	   /* 0 until `port` is set, and after the process has exited */
 	pg_atomic_uint32 exited;
 	int port;
+
+	slock_t lock;		/* for the following, and for incrementing `assigned` (lanes.c) */
+	bool is_direct;		/* the relay does not know the current link */
+	uint16 lane;		/* of `node`, or 0; only the raft worker writes it */
+	uint64 newest_link; /* that the lane is known to have had */
+	uint64 opened_ms;	/* of the last link from a channel */
 } BranchSlot;
 
 typedef struct LinkShared
 {
-	pg_atomic_uint64 links_opened;	/* by this node's coordinators */
-	pg_atomic_uint64 requests;		/* messages that they have sent */
-	pg_atomic_uint32 open_branches; /* raft worker: branches on this node that have a link */
-	pg_atomic_uint32 links_wait;	/* raft worker: a branch that becomes free must wake it */
-	pg_atomic_uint32 pool_changed;	/* a branch has started or exited, or was waited for */
-	pg_atomic_uint32 any_written;	/* some port is marked as written */
+	pg_atomic_uint64 links_opened;	   /* by this node's coordinators */
+	pg_atomic_uint64 requests;		   /* messages that they have sent */
+	pg_atomic_uint64 relayed_requests; /* raft worker: those that it has carried */
+	pg_atomic_uint32 open_branches;	   /* branches on this node that have a link */
+	pg_atomic_uint32 pool_is_full;	   /* raft worker: links from channels must queue too */
+	pg_atomic_uint32 links_wait;	   /* raft worker: a branch that becomes free must wake it */
+	pg_atomic_uint32 pool_changed;	   /* a branch has started or exited, or was waited for */
+	pg_atomic_uint32 any_written;	   /* some port is marked as written */
 	BranchSlot branches[FLEXIBLE_ARRAY_MEMBER]; /* worker_slots_branches_max() */
 } LinkShared;
 
 extern LinkShared *link_shared;
+
+extern uint64 link_new_id(void);
+/* Whether this node serves links now. */
+extern bool link_can_serve(void);
+/*
+ * Count a link in open_branches, if a transaction that has so many branches on other nodes may take
+ * one of the free ones. raft_worker/branch_pool.c explains the reserve.
+ */
+extern bool link_admit(uint32 other_branches);
 
 extern bool link_is_branch(int pid);
 /* Whether this process is a branch that has a link, and if so for which coordinator. */

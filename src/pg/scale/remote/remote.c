@@ -123,6 +123,7 @@ static struct
 	NdNodeId last_node; /* that has served a request for a group */
 	bool spreads_places;
 	bool shows_tids;
+	bool is_only_request;
 	bool released;
 } current;
 
@@ -184,7 +185,7 @@ static void close_reclaimed_branches(void)
 	{
 		Branch *branch = lfirst(cell);
 
-		if (branch->link == NULL || !link_was_reclaimed(branch->link))
+		if (branch->link == NULL || !link_was_reclaimed(branch->link) || current.is_only_request)
 			continue;
 		branch->was_reclaimed = true;
 		close_branch(branch);
@@ -236,6 +237,8 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 		write_queue_put(message, header->group);
 	if (request != NULL)
 		appendBinaryStringInfo(message, request->data, request->len);
+	if (current.is_only_request)
+		link_expect_one_request(branch->link);
 	link_send(branch->link, message->data, message->len);
 	list_free(branch->closed);
 	branch->closed = NIL;
@@ -777,6 +780,14 @@ void remote_park_branches(void)
 		link_park(spare_links);
 	}
 	list_free(spare_links);
+}
+
+void remote_set_only_request(bool is_only)
+{
+	current.is_only_request = is_only && current.shared == NIL && !current.shows_tids &&
+							  list_length(current.branches) == 1 &&
+							  is_spare(linitial(current.branches)) &&
+							  ((Branch *) linitial(current.branches))->number == 0;
 }
 
 bool remote_has_place(NdGroupId group)

@@ -113,6 +113,11 @@ typedef struct RemoteCall
  * each serves its requests in this order.
  */
 extern void remote_call_many(RemoteService service, RemoteCall *calls, int count);
+/*
+ * While this is set, a request is the only one of its statement, and probably of its transaction. A
+ * new branch may then end with its reply, like one that is parked, which saves a message.
+ */
+extern void remote_set_only_request(bool is_only);
 /* Choose the group's place for changes that are sent later. */
 extern void remote_expect_changes(NdGroupId group);
 /* From now on, the transaction uses as many nodes as it can, so that they work in parallel. */

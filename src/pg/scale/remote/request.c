@@ -48,6 +48,7 @@ void request_begin(Request *request, StorageOp op, Relation rel)
 {
 	request->rel = rel;
 	request->is_unrecorded = false;
+	request->is_only = false;
 	request->group = replicas_table_group(rel);
 	request->context =
 		AllocSetContextCreate(CurrentMemoryContext, "nodedb request", ALLOCSET_DEFAULT_SIZES);

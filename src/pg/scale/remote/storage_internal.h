@@ -21,6 +21,7 @@ typedef struct Request
 	MemoryContext context;
 	MemoryContext caller;
 	bool is_unrecorded; /* it has changed rows, and redo_record() has not kept it */
+	bool is_only;		/* for remote_set_only_request() */
 } Request;
 
 extern void request_begin(Request *request, StorageOp op, Relation rel);

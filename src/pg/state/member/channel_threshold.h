@@ -1,0 +1,10 @@
+/*
+ * channel_threshold.h: the setting that decides when a session connects directly to a branch
+ * (scale/remote/link_offer.c).
+ */
+#ifndef NODEDB_CHANNEL_THRESHOLD_H
+#define NODEDB_CHANNEL_THRESHOLD_H
+
+extern int nodedb_channel_threshold;
+
+#endif

@@ -1,0 +1,266 @@
+/*
+ * tcp_channel.c: connects channels, and passes their sockets from the node port to the processes
+ * that use them (channel.h).
+ */
+#include "channel.h"
+#include "tcp_internal.h"
+
+#include <errno.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <sys/un.h>
+#include <unistd.h>
+
+#define CALL_BYTES (PREAMBLE_MAGIC_BYTES + CHANNEL_NAME_BYTES)
+#define KEEPALIVE_SECONDS 60 /* before a firewall forgets an idle connection */
+#define KEY_EXCHANGE "P-256" /* some builds prefer P-384, which takes ten times as long */
+#define SOCKET_TYPE (SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC)
+
+_Static_assert(CHANNEL_KEY_BYTES == TRANSPORT_JOIN_KEY_BYTES, "both use one kind of TLS context");
+_Static_assert(CHANNEL_BATCH_BYTES == SSL3_RT_MAX_PLAIN_LENGTH, "a batch is one record");
+
+struct ChannelSocket
+{
+	SSL *ssl;
+	int fd;
+	ChannelStep (*step)(ChannelSocket *s); /* the next one */
+	ChannelSecret secret;
+	ChannelRoute route;
+};
+
+/* A message of one byte and one descriptor. */
+typedef struct Handover
+{
+	struct msghdr header;
+	struct iovec part;
+	char byte;
+	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
+} Handover;
+
+static SSL_CTX *context;		 /* for the life of the process */
+static TransportTrust key_store; /* has a channel's key during each step of its handshake */
+
+static void init_handover(Handover *h)
+{
+	*h = (Handover){.part = {&h->byte, 1},
+					.header = {.msg_iov = &h->part,
+							   .msg_iovlen = 1,
+							   .msg_control = h->control,
+							   .msg_controllen = sizeof h->control}};
+}
+
+static socklen_t local_address(const uint8_t *name, struct sockaddr_un *address)
+{
+	int len = 1;
+
+	*address = (struct sockaddr_un){.sun_family = AF_UNIX};
+	len += snprintf(address->sun_path + len, sizeof address->sun_path - len, "nodedb-channel-");
+	for (int i = 0; i < CHANNEL_NAME_BYTES; i++)
+		len += snprintf(address->sun_path + len, sizeof address->sun_path - len, "%02x", name[i]);
+	return (socklen_t) (offsetof(struct sockaddr_un, sun_path) + len);
+}
+
+static bool is_same_user(int fd)
+{
+	struct ucred other;
+	socklen_t len = sizeof other;
+
+	return getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &other, &len) == 0 && other.uid == geteuid();
+}
+
+/* ---- the transport's side ---- */
+
+void channel_update_route(Transport *t, NdNodeId id, ChannelRoute *route)
+{
+	const Tcp *tcp = (Tcp *) t;
+	const Peer *peer = tcp__peer_find(tcp, id);
+	const Conn *c = peer != NULL && peer->wanted ? peer->active : NULL;
+
+	if (c != NULL && route->connection == peer->connection_count)
+		return;
+	route->connection = 0;
+	if (c == NULL || c->carrier != NULL || peer->retiring != NULL || tcp__key_owner(tcp, c) != id)
+		return;
+	route->address_len = c->dialled ? sizeof route->address : 0;
+	if (!c->dialled ||
+		getpeername(c->watch.fd, (struct sockaddr *) &route->address, &route->address_len) == 0)
+		route->connection = peer->connection_count;
+}
+
+static void pass_socket(int fd, const uint8_t *name)
+{
+	struct sockaddr_un address;
+	socklen_t len = local_address(name, &address);
+	int local = socket(AF_UNIX, SOCKET_TYPE, 0);
+	Handover h;
+	struct cmsghdr *rights = (struct cmsghdr *) h.control;
+
+	if (local < 0)
+		return;
+	init_handover(&h);
+	rights->cmsg_len = CMSG_LEN(sizeof fd);
+	rights->cmsg_level = SOL_SOCKET;
+	rights->cmsg_type = SCM_RIGHTS;
+	memcpy(CMSG_DATA(rights), &fd, sizeof fd);
+	if (connect(local, (struct sockaddr *) &address, len) == 0 && is_same_user(local))
+		(void) sendmsg(local, &h.header, MSG_NOSIGNAL);
+	close(local);
+}
+
+size_t tcp__channel_called(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
+{
+	if (len < CALL_BYTES)
+		return 0;
+	/* close() would leave the socket in the epoll set, because another process then has it. */
+	if (len == CALL_BYTES && epoll_ctl(tcp->epoll, EPOLL_CTL_DEL, c->watch.fd, NULL) == 0)
+		pass_socket(c->watch.fd, data + PREAMBLE_MAGIC_BYTES);
+	tcp__peer_close(tcp, c, "it is a channel");
+	return len;
+}
+
+/* ---- connecting ---- */
+
+static ChannelStep continue_tls(ChannelSocket *s)
+{
+	char why[TEXT_BYTES];
+	TlsResult result;
+
+	key_store.has_join_key = true;
+	memcpy(key_store.join_key, s->secret.key, CHANNEL_KEY_BYTES);
+	result = tls_go_on(s->ssl, why, sizeof why);
+	key_store.has_join_key = false;
+	explicit_bzero(key_store.join_key, CHANNEL_KEY_BYTES);
+	if (result == TLS_READS || result == TLS_WRITES)
+		return result == TLS_READS ? CHANNEL_READS : CHANNEL_WRITES;
+	explicit_bzero(&s->secret, sizeof s->secret);
+	return result == TLS_DONE && SSL_session_reused(s->ssl) ? CHANNEL_READY : CHANNEL_FAILED;
+}
+
+/* The dialer is the TLS server, so that the transport cannot read a part of the handshake. */
+static ChannelStep begin_tls(ChannelSocket *s)
+{
+	int one = 1;
+
+	(void) setsockopt(s->fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof one);
+	(void) setsockopt(s->fd, SOL_SOCKET, SO_KEEPALIVE, &one, sizeof one);
+	(void) setsockopt(s->fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){KEEPALIVE_SECONDS}, sizeof(int));
+	s->ssl = tls_begin(context, s->fd, s->route.address_len == 0);
+	if (s->ssl == NULL || SSL_set1_groups_list(s->ssl, KEY_EXCHANGE) != 1)
+		return CHANNEL_FAILED;
+	SSL_set_mode(s->ssl, SSL_MODE_RELEASE_BUFFERS); /* most channels of a process are idle */
+	s->step = continue_tls;
+	return continue_tls(s);
+}
+
+static ChannelStep send_name(ChannelSocket *s)
+{
+	uint8_t call[CALL_BYTES] = CHANNEL_MAGIC;
+	ssize_t n;
+
+	memcpy(call + PREAMBLE_MAGIC_BYTES, s->secret.name, CHANNEL_NAME_BYTES);
+	n = send(s->fd, call, sizeof call, MSG_NOSIGNAL);
+	if (n < 0 && errno == EAGAIN)
+		return CHANNEL_WRITES;
+	return n == sizeof call ? begin_tls(s) : CHANNEL_FAILED;
+}
+
+static ChannelStep dial_node_port(ChannelSocket *s)
+{
+	if (connect(s->fd, (struct sockaddr *) &s->route.address, s->route.address_len) != 0 &&
+		errno != EINPROGRESS)
+		return CHANNEL_FAILED;
+	s->step = send_name;
+	return send_name(s);
+}
+
+static ChannelStep receive_socket(ChannelSocket *s)
+{
+	Handover h;
+	const struct cmsghdr *rights;
+
+	init_handover(&h);
+	if (recvmsg(s->fd, &h.header, MSG_CMSG_CLOEXEC) < 0)
+		return errno == EAGAIN ? CHANNEL_READS : CHANNEL_FAILED;
+	rights = CMSG_FIRSTHDR(&h.header);
+	if (rights == NULL || rights->cmsg_type != SCM_RIGHTS ||
+		rights->cmsg_len != CMSG_LEN(sizeof s->fd))
+		return CHANNEL_FAILED;
+	close(s->fd);
+	memcpy(&s->fd, CMSG_DATA(rights), sizeof s->fd);
+	return begin_tls(s);
+}
+
+static ChannelStep accept_transport(ChannelSocket *s)
+{
+	int fd = accept4(s->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+
+	if (fd < 0)
+		return errno == EAGAIN ? CHANNEL_READS : CHANNEL_FAILED;
+	close(s->fd);
+	s->fd = fd;
+	s->step = receive_socket;
+	return is_same_user(fd) ? receive_socket(s) : CHANNEL_FAILED;
+}
+
+/* ---- the calls ---- */
+
+static void close_channel(ChannelSocket *s)
+{
+	SSL_free(s->ssl);
+	ERR_clear_error(); /* the process has other users of OpenSSL */
+	if (s->fd >= 0)
+		close(s->fd);
+	explicit_bzero(&s->secret, sizeof s->secret);
+	nd_free(s);
+}
+
+static ChannelSocket *prepare_channel(const ChannelRoute *route, const ChannelSecret *secret)
+{
+	bool dials = route->address_len > 0;
+	struct sockaddr_un address;
+	socklen_t len = local_address(secret->name, &address);
+	ChannelSocket *s;
+
+	if (context == NULL)
+		context = tls_context_for_join_key(&key_store);
+	if (context == NULL || (s = nd_alloc(sizeof *s)) == NULL)
+		return NULL;
+	*s = (ChannelSocket){.fd = socket(dials ? route->address.ss_family : AF_UNIX, SOCKET_TYPE, 0),
+						 .step = dials ? dial_node_port : accept_transport,
+						 .secret = *secret,
+						 .route = *route};
+	if (s->fd >= 0 &&
+		(dials || (bind(s->fd, (struct sockaddr *) &address, len) == 0 && listen(s->fd, 1) == 0)))
+		return s;
+	close_channel(s);
+	return NULL;
+}
+
+static ChannelStep connect_channel(ChannelSocket *s, int *fd)
+{
+	ChannelStep step = s->step(s);
+
+	*fd = s->fd;
+	return step;
+}
+
+static ssize_t send_batch(ChannelSocket *s, const void *batch, size_t len)
+{
+	return tls_send(s->ssl, batch, len);
+}
+
+static ssize_t receive_batch(ChannelSocket *s, char batch[CHANNEL_BATCH_BYTES], bool *has_more)
+{
+	ssize_t n = tls_receive(s->ssl, batch, CHANNEL_BATCH_BYTES);
+
+	*has_more = n > 0 && SSL_has_pending(s->ssl);
+	return n;
+}
+
+const ChannelOps nodedb_channel_ops = {prepare_channel, connect_channel, send_batch, receive_batch,
+									   close_channel};
