@@ -132,7 +132,7 @@ def main():
                           " FROM entry")
         for node in c:
             for line in c.log(node).splitlines():
-                if "ms after it was locked" in line:
+                if "ms after it was locked" in line or "the last pass" in line:
                     print("node %d: %s" % (node, line.split("nodedb: ")[-1]))
     if totals != [(str(options.rows), str(writes), str(writes))]:
         sys.exit("%d writes have committed, but the tables have %r" % (writes, totals))

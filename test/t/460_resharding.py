@@ -4,6 +4,8 @@
 Each node lacks one of the groups 2 to 4. Results are compared with a database that nodedb does not
 replicate.
 """
+import re
+
 from harness import equal, fails, fixture, long_test, main, setup, test
 import replicas
 from cluster import poll
@@ -94,6 +96,25 @@ def shards_split_and_merge_while_all_nodes_write(c):
     fails("23503", c.execute, 1, "INSERT INTO entry (owner) VALUES (0)")
     fails("23503", c.execute, 2, "UPDATE account SET tenant = 0 WHERE tenant = 1")
     same_schema(c)
+
+
+@test
+def the_pass_under_the_lock_reads_only_changed_pages(c):
+    make(c, "CREATE TABLE wide (id smallint PRIMARY KEY, pad text)"
+         " WITH (fillfactor = 10, autovacuum_enabled = off)",
+         "INSERT INTO wide SELECT g, repeat('x', 500) FROM generate_series(1, 500) g")
+    with c.connect(1) as writer, Session(c, 1, "SET lock_timeout = '1h'") as session:
+        writer.execute("BEGIN; DELETE FROM wide WHERE id = 1")
+        session.start("SELECT nodedb.create_distributed_table('wide', 'id', 2)")
+        poll("the switch's wait", lambda: local(c, 1, "SELECT count(*) FROM pg_locks WHERE"
+                                                " relation = 'wide'::regclass AND NOT granted")
+             != "0", SECONDS)
+        writer.execute("DELETE FROM wide WHERE id = 250; COMMIT")
+        equal(session.end(), "ok")
+    for node in c:
+        equal(c.value(node, "SELECT count(*) FROM wide"), "498")
+        pages = re.search(r'"wide" examined (\d+) pages', c.log(node))
+        equal(int(pages[1]) <= 2, True, pages[0])
 
 
 @test

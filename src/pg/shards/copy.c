@@ -61,6 +61,7 @@
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
+#include "storage/smgr.h"
 #include "utils/guc.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
@@ -123,6 +124,7 @@ struct ShardsCopy
 	Snapshot	snapshot;		/* of the last pass, registered; NULL: none yet */
 	XLogRecPtr	lsn;			/* of the last pass */
 	int			passes;
+	int64		pages_examined; /* by the last pass */
 	EState	   *estate;
 	TupleTableSlot *slot;
 	MemoryContext row_cx;
@@ -714,6 +716,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 	check_locality(c);
 	ddl_shards_copy_give_way(c);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
+	c->pages_examined = 0;
 	are_marked = mark_changed_pages(c);
 	CommandCounterIncrement();
 	command = GetCurrentCommandId(true);
@@ -732,6 +735,7 @@ ddl_shards_copy_pass(ShardsCopy *c)
 			if (are_marked && block < s->n_pages && !(s->pages[block] & UNDECIDED))
 				continue;
 			CHECK_FOR_INTERRUPTS();
+			c->pages_examined++;
 			if (look_at(c, s, block, snapshot, look))
 				changes += do_page(c, s, block, look, command);
 			if (block % 128 != 0)
@@ -826,6 +830,9 @@ ddl_shards_copy_index(ShardsCopy *c)
 		index_close(index, AccessShareLock);
 	}
 	list_files(c, true);
+	/* The switch syncs new files, and must not wait for the writeback of the whole copy. */
+	for (int i = 0; i < c->n_hidden; i++)
+		smgrimmedsync(RelationGetSmgr(c->hidden[i].rel), MAIN_FORKNUM);
 	/* PostgreSQL evaluates what is constant in their expressions when it opens them. */
 	before = rights_of_role(c->owner, NULL);
 	use_settings_of_indexes(c);
@@ -903,6 +910,7 @@ ddl_shards_copy_check(ShardsCopy *c)
 void
 ddl_shards_copy_end(ShardsCopy *c)
 {
+	ereport(LOG, (errmsg("nodedb: the last pass over table \"%s\" examined %lld pages", get_rel_name(c->relid), (long long) c->pages_examined)));
 	ExecDropSingleTupleTableSlot(c->slot);
 	for (int i = 0; i < c->n_hidden; i++)
 	{
