@@ -19,8 +19,9 @@ setup(nodes=3, factor=2, init_options="data_groups => 4",
 
 SCHEMA = """
     CREATE TABLE account (tenant int PRIMARY KEY, n int);
-    CREATE TABLE entry (id bigserial, owner int REFERENCES account ON DELETE CASCADE, note text,
-                        PRIMARY KEY (owner, id));
+    CREATE TABLE entry (id bigserial PRIMARY KEY, owner int REFERENCES account, note text);
+    CREATE INDEX ON entry (owner);
+    CREATE TABLE receipt (entry bigint REFERENCES entry);
     CREATE VIEW balance AS SELECT tenant, n, count(id) FROM account
         LEFT JOIN entry ON owner = tenant GROUP BY tenant;
     INSERT INTO account SELECT g, 100 FROM generate_series(1, 60) g;
@@ -95,6 +96,10 @@ def shards_split_and_merge_while_all_nodes_write(c):
     equal(locked_copies(c), copies)
     fails("23503", c.execute, 1, "INSERT INTO entry (owner) VALUES (0)")
     fails("23503", c.execute, 2, "UPDATE account SET tenant = 0 WHERE tenant = 1")
+    fails("23505", c.execute, 3, "INSERT INTO entry VALUES (-1, 1)")
+    fails("23503", c.execute, 1, "INSERT INTO receipt VALUES (0)")
+    c.execute(2, "INSERT INTO receipt SELECT generate_series(-20, -1)")
+    fails("23503", c.execute, 3, "DELETE FROM entry WHERE id = -7")
     same_schema(c)
 
 
@@ -119,8 +124,9 @@ def the_pass_under_the_lock_reads_only_changed_pages(c):
 
 @test
 def older_snapshots_get_a_serialization_failure(c):
-    make(c, "CREATE TABLE old (id bigint PRIMARY KEY); INSERT INTO old VALUES (1), (2), (3)")
-    for row, call in enumerate(("create_distributed_table('old', 'id', 1)",
+    make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
+         "INSERT INTO old VALUES (1), (2), (3)")
+    for row, call in enumerate(("create_distributed_table('old', 'k', 1)",
                                 "change_shard_count('old', 2)", "undistribute_table('old')"), 1):
         readers = [c.connect(node) for node in c]
         for reader in readers:
