@@ -125,19 +125,23 @@ def the_pass_under_the_lock_reads_only_changed_pages(c):
 @test
 def older_snapshots_get_a_serialization_failure(c):
     make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
-         "INSERT INTO old VALUES (1), (2), (3)")
+         "INSERT INTO old SELECT generate_series(1, 9)")
     for row, call in enumerate(("create_distributed_table('old', 'k', 1)",
-                                "change_shard_count('old', 2)", "undistribute_table('old')"), 1):
+                                "change_shard_count('old', 2)", "undistribute_table('old')",
+                                "place_table('old', 3)", "place_table('old', 4)"), 1):
+        if row == 4:
+            make(c, "SELECT nodedb.place_table('old', 2)")
         readers = [c.connect(node) for node in c]
         for reader in readers:
             reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM account;"
                            " SET LOCAL enable_seqscan = off; SAVEPOINT s")
         c.execute(1, "DELETE FROM old WHERE id = $1", row)
-        make(c, "SELECT nodedb." + call)
+        c.execute(replicas.node_without(c, 3), "SELECT nodedb." + call)
+        c.wait_caught_up()
         for reader in readers:
             with reader:
                 for sql in ("SELECT FROM old WHERE id = %d" % row, "DELETE FROM old",
-                            "COPY %s TO '/dev/null'" % ("old" if row == 3 else "old_0")):
+                            "COPY %s TO '/dev/null'" % ("old" if row >= 3 else "old_0")):
                     fails("40001", reader.execute, sql)
                     reader.execute("ROLLBACK TO s")
                 equal(reader.value("SELECT count(*) FROM account"), "60")

@@ -28,6 +28,7 @@
 #include "state/replica/regroup.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
+#include "state/replica/resharded.h"
 #include "session/read.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
@@ -205,7 +206,10 @@ Oid gather_begin_move(const DdlCommand *c)
 	sources = tables_with_storage(relid, AccessExclusiveLock);
 	ddl_rewrite_announce(sources);
 	if (IsA(c->stmt, SecLabelStmt))
+	{
 		gather_keep(relid);
+		resharded_note_move(relid);
+	}
 	return relid;
 }
 
@@ -258,10 +262,13 @@ bool gather_keeps_replayed_table(Node *stmt)
 {
 	Oid relid;
 
-	if (!replicas_lack_groups() || ddl_in_branch || !IsA(stmt, SecLabelStmt) ||
-		!ddl_is_placement((SecLabelStmt *) stmt) || ddl_trust_has_shipped_rows())
+	if (ddl_in_branch || !IsA(stmt, SecLabelStmt) || !ddl_is_placement((SecLabelStmt *) stmt))
 		return false;
 	relid = find_moved_table(stmt);
+	if (OidIsValid(relid) && ddl_trust_has_shipped_rows())
+		resharded_note_move(relid);
+	if (!replicas_lack_groups() || ddl_trust_has_shipped_rows())
+		return false;
 	/* A table that leaves group 1 may go to a group that has other tables, but every node has it. */
 	return OidIsValid(relid) && placement_group(relid) != PLACEMENT_DEFAULT &&
 		   regroup_hand_over_rows(

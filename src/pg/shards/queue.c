@@ -156,7 +156,7 @@ static void read_state(void *arg)
 	*state = (QueueState){0};
 	if (internal_run(
 			"SELECT session, (SELECT count(*)::int FROM nodedb.nodes n WHERE n.connected"
-			" AND n.node_id::text = split_part(session, '.', 1)), coalesce(passes, 0),"
+			" AND n.node_id = split_part(session, '.', 1)::int), coalesce(passes, 0),"
 			" (SELECT coalesce(max(node_id), 0) FROM nodedb.shard_builds WHERE node_id < -1)"
 			" FROM nodedb.shard_builds WHERE node_id = -1",
 			NULL) == 0)

@@ -1,8 +1,8 @@
 /*
  * resharded.c: refuses snapshots that are older than a table's shards (resharded.h).
  *
- * A shard's dependency on its access method is as old as the shard, and a merged table gets a new
- * one. A snapshot that does not see that row of pg_depend may not see the table's rows either.
+ * A shard's dependency on its access method is as old as the shard, and a merged or moved table gets
+ * a new one. A snapshot that does not see that row of pg_depend may not see the table's rows.
  *
  * That is harmless for a table that is simply new. So only snapshots that may be older than the
  * server's last resharding are checked. No snapshot survives a restart, so shared memory suffices to
@@ -15,6 +15,7 @@
 
 #include "access/transam.h"
 #include "access/xact.h"
+#include "catalog/dependency.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_depend.h"
 #include "executor/executor.h"
@@ -44,6 +45,14 @@ void resharded_note(void)
 
 	while (seen < own && !pg_atomic_compare_exchange_u64(newest, &seen, own))
 		continue;
+}
+
+void resharded_note_move(Oid relid)
+{
+	resharded_note();
+	(void) changeDependencyFor(RelationRelationId, relid, AccessMethodRelationId, nodedb_am_oid(),
+							   nodedb_am_oid());
+	CommandCounterIncrement();
 }
 
 static bool may_be_older(Snapshot snapshot)
@@ -97,7 +106,7 @@ void resharded_check(Oid relid, Snapshot snapshot)
 	if (unlikely(may_be_older(snapshot)) && has_newer_storage(relid, snapshot))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("could not serialize access due to a concurrent schema change"),
-						errdetail("\"%s\" was created or resharded after the snapshot was taken.",
+						errdetail("\"%s\" was created, resharded or moved after the snapshot.",
 								  get_rel_name(relid)),
 						errhint("Retry the transaction.")));
 }

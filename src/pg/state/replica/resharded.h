@@ -13,6 +13,8 @@ extern void resharded_shmem_init(void *at, bool found);
 
 /* The current transaction gives a table new shards, or merges them. */
 extern void resharded_note(void);
+/* The current transaction ships the rows of this table to another data group. */
+extern void resharded_note_move(Oid relid);
 /* Raise 40001 if the snapshot cannot see the rows of the locked table. The snapshot may be NULL. */
 extern void resharded_check(Oid relid, Snapshot snapshot);
 /* The same for all tables of a plan, because an index scan may never reach its table. */
