@@ -122,9 +122,11 @@ class Deployment:
             with pq.Connection(server.dsn()) as connection:
                 connection.execute("ALTER DATABASE %s OWNER TO %s" % (DATABASE, ROLE))
 
+    def _haproxy_servers(self):
+        return ["server node%d %s:%d" % (s.number, s.host, s.port) for s in self.servers]
+
     def _start_haproxy(self):
-        servers = "".join("    server node%d %s:%d\n" % (s.number, s.host, s.port)
-                          for s in self.servers)
+        servers = "".join("    %s\n" % line for line in self._haproxy_servers())
         conf = HAPROXY_CONF.format(host=HOST, port=self.port, affinity_port=self.affinity_port,
                                    servers=servers)
         self.start("haproxy", [self._haproxy, "-db", "-f", self.write("haproxy.cfg", conf)],
@@ -186,7 +188,8 @@ class Deployment:
 
     def start(self, name, command, port, **options):
         """Start a server that runs until finish(), and wait until it listens."""
-        process = self._services.enter_context(self._process(name, command, **options))
+        self._last_service = self._services.enter_context(contextlib.ExitStack())
+        process = self._last_service.enter_context(self._process(name, command, **options))
 
         def is_listening():
             if process.poll() is not None:
@@ -194,6 +197,13 @@ class Deployment:
             with socket.socket() as probe:
                 return probe.connect_ex((HOST, port)) == 0
         cluster.poll("start of " + name, is_listening, REQUEST_SECONDS)
+
+    def stop_last(self):
+        """Stop the server that start() has started last."""
+        self._last_service.close()
+
+    def count_failed_requests(self):
+        return sum(map(bool, self._requests))
 
     def request(self, operation, method, path, body=None, headers=(), find_error=None):
         """Send one HTTP request to the application, and count it. Threads may call this method.
@@ -220,8 +230,8 @@ class Deployment:
         return None if error else answer
 
     def query(self, sql):
-        """Run SQL as a superuser, directly on the first server, and return the rows."""
-        with pq.Connection(self.servers[0].dsn()) as connection:
+        """Run SQL as a superuser, directly on the first running server, and return the rows."""
+        with pq.Connection(next(s for s in self.servers if s.running()).dsn()) as connection:
             return connection.execute(sql)
 
     def connect(self, database=DATABASE):

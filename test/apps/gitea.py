@@ -4,6 +4,7 @@ Each request updates a counter in a row that the other clients also update. Gite
 transactions, so a serialization failure becomes HTTP 500.
 """
 import base64
+import functools
 import os
 import shutil
 
@@ -76,12 +77,23 @@ def install():
     return prerequisites.conda_program("gitea", VERSION)
 
 
+def command_line(site):
+    return [os.path.join(site.dir, "gitea"), "--config", os.path.join(site.dir, "app.ini")]
+
+
+def call_api(site, operation, method, path, body=None, user="owner"):
+    login = base64.b64encode(("%s:%s" % (user, PASSWORD)).encode()).decode()
+    return site.request(operation, method, "/api/v1" + path, body,
+                        {"Authorization": "Basic " + login})
+
+
 def start_server(site, program):
     conf = site.write("app.ini", CONF.format(
         dir=site.dir, host=HOST, http_port=site.http_port, port=site.port, database=DATABASE,
         role=ROLE, password=PASSWORD))
     # Gitea refuses to run as root, and another user may be unable to read the source tree.
-    command = [shutil.copy(program, site.dir), "--config", conf]
+    command = command_line(site)
+    shutil.copy(program, command[0])
     if os.geteuid() == 0:
         for path in (site.dir, conf):
             shutil.chown(path, "postgres", "postgres")
@@ -94,11 +106,7 @@ def start_server(site, program):
 
 def run(site, program):
     start_server(site, program)
-
-    def call(operation, method, path, body=None, user="owner"):
-        login = base64.b64encode(("%s:%s" % (user, PASSWORD)).encode()).decode()
-        site.request(operation, method, "/api/v1" + path, body, {"Authorization": "Basic " + login})
-
+    call = functools.partial(call_api, site)
     issues = "/repos/owner/shared/issues"
     users = ["user%d" % n for n in range(STARS)]
     call("setup", "POST", "/user/repos", {"name": "shared"})

@@ -70,8 +70,12 @@ def start_server(site, tree):
     for name, task in (("migrate", "db:migrate"), ("default-data", "redmine:load_default_data")):
         site.run(name, ["bundle", "exec", "rake", task], cwd=root, env=ENVIRONMENT)
     site.query(ENABLE_API)
-    site.start("redmine", ["bundle", "exec", "rackup", "--env", "production", "--server", "webrick",
-                           "--host", HOST, "--port", str(site.http_port)],
+    serve(site, "redmine", root)
+
+
+def serve(site, name, root):
+    site.start(name, ["bundle", "exec", "rackup", "--env", "production", "--server", "webrick",
+                      "--host", HOST, "--port", str(site.http_port)],
                site.http_port, cwd=root, env=ENVIRONMENT)
 
 
