@@ -51,9 +51,10 @@ class Races:
         self.clients, self.wrong, self.won = [], [], []
         self.counts = collections.Counter()
         self.prize = 0
+        self.settings = ["SET nodedb.commit_timeout = 5000"]
 
     def _client(self, node):
-        self.clients.append(Client(self.cluster, node, "SET nodedb.commit_timeout = 5000"))
+        self.clients.append(Client(self.cluster, node, *self.settings))
         return self.clients[-1], random.Random(self.random.random())
 
     def _changer(self, node):

@@ -9,7 +9,7 @@ import os
 import random
 import sys
 
-from harness import equal, long_test, main, setup, test
+from harness import equal, long_test, main, poll, setup, test
 import replicas
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
@@ -43,9 +43,19 @@ def while_the_tables_are_sharded_and_resharded(c):
     equal(races.check()[:10], [])
 
 
-@test
-def while_nodes_fail_and_replicas_move(c):
+@long_test
+def the_checks_notice_if_searches_are_not_certified(c):
+    def finds_duplicate():
+        races.run(2)
+        return any("2 winners" in line or "duplicate" in line for line in map(str, races.check()))
     races = prepare(c)
+    keys.shard(c)
+    races.settings += ["SET nodedb.debug_remote_bug = stale_probe",
+                       "SET nodedb.debug_skip_locks = 100"]
+    poll("a duplicate", finds_duplicate)
+
+
+def run_with_faults(c, races):
     keys.shard(c)
     threads = [transfers.ScaleFaults(c, SEED + i, kinds, gap=(1, 3)).start() for i, kinds in
                enumerate((["kill", "kill", "pause", "transfer", "terminate"], ["move"]))]
@@ -59,6 +69,18 @@ def while_nodes_fail_and_replicas_move(c):
     print(races.summary(), [thread.done for thread in threads], flush=True)
     replicas.wait_settled(c)
     equal(races.check()[:10], [])
+
+
+@test
+def while_nodes_fail_and_replicas_move(c):
+    run_with_faults(c, prepare(c))
+
+
+@long_test
+def while_nodes_fail_without_a_replication_factor(c):
+    races = prepare(c)
+    replicas.set_factor(c, None)
+    run_with_faults(c, races)
 
 
 main()
