@@ -111,6 +111,11 @@ def check_requests(c, shards):
         s.execute(f"INSERT INTO {table} SELECT i, i FROM generate_series(1, 10) i")
         equal(max(requests(f"SELECT * FROM {table} WHERE id = {i}") for i in range(1, 11)), 2)
         s.execute("BEGIN")
+        scans = ("SELECT sum(pg_stat_get_xact_numscans(relid))"
+                 f" FROM pg_partition_tree('{table}_pkey')")
+        before = int(s.value(scans))
+        equal(max(requests(f"SELECT * FROM {table} WHERE id = {i}") for i in range(1, 11)), 2)
+        assert int(s.value(scans)) - before <= 30, "repeated lookups have searched other shards"
         equal(max(requests(f"INSERT INTO {table} VALUES (-{i}, {i}) RETURNING id")
                   for i in range(1, 11)), 2)
 

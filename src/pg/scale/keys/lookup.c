@@ -44,6 +44,8 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
+#define HINT_COUNT 4096
+
 typedef struct Lookup
 {
 	KeySearch *search;
@@ -63,7 +65,15 @@ typedef struct Start
 	List *lookups;
 } Start;
 
+/* The shard in which this session has last found a value. It is only the first place to look. */
+typedef struct Hint
+{
+	uint64 value_hash;
+	Oid shard;
+} Hint;
+
 static Start *current;
+static Hint hints[HINT_COUNT];
 
 /* ---- planning ---- */
 
@@ -222,13 +232,36 @@ static int remainder_of_shard(Oid relid, Oid shard)
 	return remainder;
 }
 
+static void search_until_found(KeySearch *search, Snapshot snapshot)
+{
+	uint64 hash = nd_checksum(search->values.data, search->values.len, search->key->index);
+	Hint *hint = &hints[hash % HINT_COUNT];
+
+	if (hint->value_hash == hash)
+	{
+		search->only_shard = hint->shard;
+		key_search_snapshot(search, snapshot, true);
+		search->only_shard = InvalidOid;
+		if (search->hits[0].count > 0 || !search->is_complete)
+			return;
+	}
+	key_search_snapshot(search, snapshot, true);
+	if (search->hits[0].count > 0)
+		*hint = (Hint){hash, search->key->shards[search->hits[0].shards[0]]};
+	else if (hint->value_hash == hash)
+		*hint = (Hint){0};
+}
+
 static int search_shards(KeySearch *search, Snapshot snapshot)
 {
 	const ReadView *view = read_view_of(snapshot);
 	Oid shard;
 
 	/* An old snapshot can show both a deleted row and this transaction's new one. */
-	key_search_snapshot(search, snapshot, !IsolationUsesXactSnapshot() || claim_log_end() == 0);
+	if (IsolationUsesXactSnapshot() && claim_log_end() > 0)
+		key_search_snapshot(search, snapshot, false);
+	else
+		search_until_found(search, snapshot);
 	if (search->hits[0].count > 1)
 		return TENANT_IS_UNKNOWN;
 	/* SERIALIZABLE and foreign keys record the shards in which they have found nothing. */
@@ -352,7 +385,6 @@ static bool lookup_holds(const Lookup *lookup, Snapshot snapshot)
 		(lookup->snapshot != NULL && read_view_of(snapshot) == read_view_of(lookup->snapshot) &&
 		 !read_snapshot_shows_more(snapshot, lookup->snapshot)))
 		return true;
-	lookup->search->first_shard = lookup->search->hits[0].shards[0];
 	remainder = search_shards(lookup->search, snapshot);
 	return remainder == lookup->remainder ||
 		   (remainder == TENANT_IS_NULL && lookup->snapshot != NULL);

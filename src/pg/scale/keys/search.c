@@ -208,12 +208,12 @@ static List *search_here(KeySearch *search, Snapshot snapshot, bool stops_early)
 
 	search->hits = palloc0(search->count * sizeof(KeyHit));
 	search->is_complete = true;
-	for (int done = 0; done < key->shard_count; done++)
+	for (int i = 0; i < key->shard_count; i++)
 	{
-		int i = (search->first_shard + done) % key->shard_count;
 		Relation shard;
 
-		if (!OidIsValid(key->shard_indexes[i]))
+		if (!OidIsValid(key->shard_indexes[i]) ||
+			(OidIsValid(search->only_shard) && key->shards[i] != search->only_shard))
 			continue;
 		shard = open_local_shard(key->shards[i]);
 		if (shard == NULL)

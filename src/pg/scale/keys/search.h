@@ -28,7 +28,7 @@ typedef struct KeySearch
 	GlobalKey *key;
 	int count;
 	StringInfoData values;
-	int first_shard; /* the position at which the search begins */
+	Oid only_shard; /* InvalidOid: all shards are searched */
 
 	/* The results. */
 	KeyHit *hits;
