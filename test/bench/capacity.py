@@ -10,7 +10,7 @@ import os
 import statistics
 import sys
 import tempfile
-from typing import Callable
+from typing import Callable, Counter, Iterator
 
 sys.dont_write_bytecode = True
 from growth import chart, simulation, sites  # noqa: E402
@@ -45,21 +45,26 @@ def servers_equaled(cluster: Load, control: Load) -> list[float]:
             for sample, plain in zip(cluster.samples, control.samples)]
 
 
-def run_rounds(loads: list[Load], name: str, options: argparse.Namespace,
-               saturated: bool = False) -> None:
+@contextlib.contextmanager
+def warmed_up(loads: list[Load], name: str, options: argparse.Namespace) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         for number, load in enumerate(loads, 1):
             print(f"{name}: warming up system {number} of {len(loads)}", file=sys.stderr)
-            stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
-        for number in range(1, options.rounds + 1):
-            print(f"{name}: round {number} of {options.rounds}", file=sys.stderr)
-            for load in loads:
-                load.take_turn(options.seconds, saturated)
+            with sites.early_channels(load.servers):
+                stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
+        yield
+
+
+def run_rounds(loads: list[Load], options: argparse.Namespace, saturated: bool = False) -> None:
+    for number in range(1, options.rounds + 1):
+        print(f"round {number} of {options.rounds}", file=sys.stderr)
+        for load in loads:
+            load.take_turn(options.seconds, saturated)
     if max(sample.private_mb for load in loads for sample in load.samples) > PRIVATE_MB_MAX:
         sys.exit(f"a process has used more than {PRIVATE_MB_MAX} MB of private memory")
 
 
-def describe(cluster: Load, control: Load) -> dict[str, str]:
+def describe(cluster: Load, control: Load, requests: Counter[str]) -> dict[str, str]:
     def of_kind(kind: str) -> float:
         return median(cluster, lambda sample: sample.costs("kind")[kind])
 
@@ -78,14 +83,20 @@ def describe(cluster: Load, control: Load) -> dict[str, str]:
             f"{statistics.median(equaled):.2f} ({min(equaled):.2f} to {max(equaled):.2f})",
             "The busiest node, relative to the average": f"{skew:.2f}",
             **{f"{title}, µs": f"{value:,.0f}" for title, value in microseconds.items()},
+            "Remote requests through raft workers":
+            f"{requests['relayed'] / requests['remote']:.0%}" if requests["remote"] else "",
             "Private memory of the largest process, MB":
             f"{max(sample.private_mb for sample in cluster.samples):.0f}"}
 
 
 def compare_sizes(pairs: dict[int, tuple[Load, Load]], name: str,
                   options: argparse.Namespace) -> dict[int, list[float]]:
-    run_rounds([load for pair in pairs.values() for load in pair], name, options)
-    columns = [describe(*pair) for pair in pairs.values()]
+    loads = [load for pair in pairs.values() for load in pair]
+    with warmed_up(loads, name, options):
+        before = [sites.count_requests(cluster.servers) for cluster, _ in pairs.values()]
+        run_rounds(loads, options)
+    columns = [describe(cluster, control, sites.count_requests(cluster.servers) - earlier)
+               for (cluster, control), earlier in zip(pairs.values(), before)]
     print(markdown_table([f"For each {name}", *(f"{count} nodes" for count in pairs)],
                          [[title, *(column[title] for column in columns)] for title in columns[0]]),
           end="\n\n", flush=True)
@@ -93,7 +104,8 @@ def compare_sizes(pairs: dict[int, tuple[Load, Load]], name: str,
 
 
 def compare_leaders(leader: Load, primary: Load, options: argparse.Namespace) -> None:
-    run_rounds([leader, primary], "write", options, saturated=True)
+    with warmed_up([leader, primary], "write", options):
+        run_rounds([leader, primary], options, saturated=True)
     ours, theirs = (median(load, busiest_serial_thread) for load in (leader, primary))
     print(f"With {options.clients} clients at the leader, the busiest raft worker takes {ours:.0f}"
           f" µs for a write, {ours / theirs:.2f} times a WAL sender's {theirs:.0f} µs. Its node"

@@ -21,7 +21,7 @@ from suite import processes
 RESUME_SECONDS = 1.5
 # Each server has only one of these for all its commits, or one for each standby.
 SERIAL_KINDS = ("raft worker", "walsender")
-KINDS = (*SERIAL_KINDS, "branch", "link", "applier", "guard", "walreceiver", "startup")
+KINDS = (*SERIAL_KINDS, "branch", "applier", "guard", "walreceiver", "startup")
 LOWEST_PRIORITY, HIGHEST_PRIORITY = 19, -20
 
 

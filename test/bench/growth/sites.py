@@ -1,6 +1,9 @@
 """Start and fill the systems whose capacity is compared. Each yields its servers."""
+import collections
 import contextlib
 import os
+import pathlib
+import signal
 from typing import Iterator, Sequence
 
 import cluster
@@ -25,11 +28,12 @@ FILL = (f"INSERT INTO account SELECT t, a, 0 FROM generate_series(1, {TENANTS}) 
 VACUUM = "VACUUM ANALYZE account"
 PICK = f"\\set t random(1, {TENANTS})\n\\set a random(1, {ACCOUNTS})\n"
 READ = "SELECT balance FROM account WHERE tenant = :t AND id = :a;\n"
-SCRIPTS = {
-    "read": PICK + READ,
-    "write": PICK + "BEGIN;\n"
-             "UPDATE account SET balance = balance + 1 WHERE tenant = :t AND id = :a;\n" + READ
-             + "INSERT INTO event (tenant, amount) VALUES (:t, 1);\nCOMMIT;\n"}
+WRITE = f"""BEGIN;
+UPDATE account SET balance = balance + 1 WHERE tenant = :t AND id = :a;
+{READ}INSERT INTO event (tenant, amount) VALUES (:t, 1);
+COMMIT;
+"""
+SCRIPTS = {"read": PICK + READ, "write": PICK + WRITE}
 
 
 def execute(server: cluster.Server, statements: Sequence[str]) -> None:
@@ -55,6 +59,32 @@ def nodedb(count: int) -> Iterator[list[cluster.Server]]:
         for server in c.servers.values():
             execute(server, [VACUUM])
         yield list(c.servers.values())
+
+
+@contextlib.contextmanager
+def early_channels(servers: list[cluster.Server]) -> Iterator[None]:
+    """Connect at once the channels that long sessions would have. Plain servers ignore this."""
+    def reload(server: cluster.Server, text: str) -> None:
+        paths[server].write_text(text)
+        os.kill(server.pid(), signal.SIGHUP)
+    paths = {server: pathlib.Path(server.data, "postgresql.conf") for server in servers}
+    usual = {server: path.read_text() for server, path in paths.items()}
+    for server, text in usual.items():
+        reload(server, text + "\nnodedb.debug_channel_threshold = 0\n")
+    yield
+    for server, text in usual.items():
+        reload(server, text)
+
+
+def count_requests(servers: list[cluster.Server]) -> collections.Counter[str]:
+    """Return how many requests a cluster has sent to branches, and how many it has relayed."""
+    counts: collections.Counter[str] = collections.Counter()
+    for server in servers:
+        with pq.Connection(server.dsn(), 300) as session:
+            for name, value in session.execute(
+                    "SELECT name, value FROM nodedb.metrics WHERE name LIKE '%requests_total'"):
+                counts[name.split("_")[1]] += int(float(value))
+    return counts
 
 
 def real_hardware(directory: str) -> Hardware:
