@@ -323,6 +323,9 @@ WITH foreign_keys AS MATERIALIZED (
 		WHEN key IS NULL THEN format('It has no column %I.', by_column)
 		WHEN oid <> ALL (tables::oid[]) THEN 'It was not selected.'
 		WHEN label <> 'group 1' AND label ^@ 'group' THEN format('It has been placed in %s.', label)
+		WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_partman'
+					 AND name ^@ (extnamespace::regnamespace || '.template_'))
+			THEN 'It is a template of pg_partman.'
 		WHEN key_trigger IS NOT NULL THEN format('Trigger %I assigns %I.', key_trigger, key)
 		WHEN nulls > 0.5 AND tables IS NULL THEN format('Most rows have no %I.', key)
 		ELSE nodedb.shard_obstacle(oid, key) END AS obstacle

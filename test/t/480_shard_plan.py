@@ -14,8 +14,8 @@ SHOP = """
 CREATE TABLE tenant (id int PRIMARY KEY);
 CREATE TABLE currency (code text PRIMARY KEY);
 CREATE TABLE avatar (id int PRIMARY KEY, owner int REFERENCES tenant);
-CREATE TABLE invoice (tenant_id int REFERENCES tenant, id int, code text REFERENCES currency,
-                      avatar int REFERENCES avatar, PRIMARY KEY (tenant_id, id));
+CREATE TABLE invoice (tenant_id int REFERENCES tenant, id int PRIMARY KEY,
+                      code text REFERENCES currency, avatar int REFERENCES avatar);
 CREATE TABLE "o'Dd;" (tenant_id int);
 CREATE TABLE derived (n int, tenant_id int GENERATED ALWAYS AS (n) STORED);
 CREATE TABLE sparse AS SELECT NULL::int AS tenant_id;
@@ -33,7 +33,7 @@ PLAN = [
     ("currency", "reference", "public.invoice references it"),
     ("tenant", "shard", "Its column id is what tenant_id references"),
     ('"o\'Dd;"', "shard", "It has tenant_id"),
-    ("invoice", "shard", "It has tenant_id"),
+    ("invoice", "shard", "Checked across shards: invoice_pkey"),
     ("visit", "shard", "It has tenant_id"),
     ("avatar", "keep", "It references a sharded table"),
     ("derived", "keep", "is a generated column"),
@@ -78,10 +78,14 @@ def an_interrupted_plan_resumes_on_another_node(c):
     rows = c.execute(1, "TABLE invoice ORDER BY id", database="shop")
     with c.connect(1, database="shop") as writer:
         writer.execute("BEGIN; INSERT INTO visit VALUES (1)")
-        with Running(c.servers[1], *SHARD, "--shards", "3") as command:
+        with Running(c.servers[1], *SHARD, "--shards", "3",
+                     PGOPTIONS="-c nodedb.shard_online_size=0") as command:
             command.expect("Carry out this plan")
+            c.execute(2, "SELECT nodedb.create_distributed_table('tenant', 'id', 3)",
+                      database="shop")
             command.type("y\n")
             command.expect("step 5 of 5: sharding public.visit")
+            command.expect(" of about ")
             command.press_ctrl_c()
             command.expect("Repeat the command")
             command.finish(130)

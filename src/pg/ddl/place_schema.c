@@ -94,7 +94,7 @@ void place_schema_label(Oid schema, NdGroupId group)
 	const char *name = get_namespace_name(schema);
 
 	if (name == NULL)
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_SCHEMA),
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("schema with OID %u does not exist", schema)));
 	if (group != 0 || place_schema_group(schema) != 0)
 		set_label("SCHEMA", quote_identifier(name), group);

@@ -135,18 +135,33 @@ static bool run_statement(Server *server, const char *sql)
 	return true;
 }
 
-/* New shards have no statistics, and the application should not wait for autovacuum. */
-static bool run_step(Server *server, const PGresult *plan, int row)
+/* The cluster completes the step of a killed command, perhaps after this plan was made. */
+static bool was_done_meanwhile(Server *server, const char *column, const char *table)
 {
-	char *analyze = format("ANALYZE %s", PQgetvalue(plan, row, PLAN_TABLE));
-	bool is_done = run_statement(server, PQgetvalue(plan, row, PLAN_COMMAND)) &&
+	bool is_done = false;
+
+	return strcmp(server->sqlstate, "42809") == 0 &&
+		   server_test(server,
+					   "SELECT action = 'shard' AND command IS NULL FROM nodedb.shard_plan($1)"
+					   " WHERE table_name = $2::regclass",
+					   PARAMETERS(column, table), &is_done) &&
+		   is_done;
+}
+
+/* New shards have no statistics, and the application should not wait for autovacuum. */
+static bool run_step(Server *server, const char *column, const PGresult *plan, int row)
+{
+	const char *table = PQgetvalue(plan, row, PLAN_TABLE);
+	char *analyze = format("ANALYZE %s", table);
+	bool is_done = (run_statement(server, PQgetvalue(plan, row, PLAN_COMMAND)) ||
+					was_done_meanwhile(server, column, table)) &&
 				   (!is_sharding(plan, row) || run_statement(server, analyze));
 
 	free(analyze);
 	return is_done;
 }
 
-static ExitStatus run_plan(Server *server, const PGresult *plan, int step_count)
+static ExitStatus run_plan(Server *server, const char *column, const PGresult *plan, int step_count)
 {
 	int step = 0;
 
@@ -162,7 +177,7 @@ static ExitStatus run_plan(Server *server, const PGresult *plan, int step_count)
 		report_step("step %d of %d: %s %s", ++step, step_count,
 					is_sharding(plan, row) ? "sharding" : "making a reference table of", table);
 		free(table);
-		if (run_step(server, plan, row))
+		if (run_step(server, column, plan, row))
 			continue;
 		status = server_report(server);
 		report_hint("The earlier steps are complete. Repeat the command to continue.");
@@ -196,7 +211,7 @@ static ExitStatus follow_plan(Server *server, const Options *options, const PGre
 	if (step_count > 0 && options->yes == NULL &&
 		!prompt_confirm("Carry out this plan in database \"%s\"?", server->database))
 		return EXIT_FAILED;
-	return run_plan(server, plan, step_count);
+	return run_plan(server, options->by, plan, step_count);
 }
 
 ExitStatus command_shard(const Options *options)
