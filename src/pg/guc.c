@@ -685,7 +685,7 @@ static const Setting settings[] = {
 	 "faster. Lower the value if even a short lock is a problem.",
 	 INT_VALUE(&nodedb_shard_online_size, 8192, 0, MAX_KILOBYTES)},
 	{"nodedb.show_shards", PGC_USERSET, 0,
-	 "Shows shards in catalog listings and errors.",
+	 "Shows shards in listings, triggers and errors.",
 	 "Turn it on to see shards as the partitions that they are, for example in psql's \\dt.",
 	 BOOL_VALUE(&nodedb_show_shards, false),
 	 .assign_bool = assign_show_shards},

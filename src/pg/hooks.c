@@ -159,7 +159,7 @@ static ExecutorRow inner_executor_rows[] = {
 	{NULL, write_queue_executor_run, write_queue_executor_run},
 	/* Batches an INSERT's remote rows. It is inside read.c, which must see their errors. */
 	{insert_batch_executor_start, insert_batch_executor_run},
-	/* Lets an INSERT into a sharded table return xmin and xmax. */
+	/* Lets an INSERT into a sharded table return xmin and xmax, and guards moves of rows. */
 	{shard_statements_executor_start},
 	/* Checks the statement's new values of global keys in all shards. */
 	{NULL, claims_executor_run, claims_executor_run},
@@ -203,6 +203,8 @@ static const CallWatcher call_watchers[] = {
 	{cron_wants_call, cron_wrap_call},
 	/* Makes pg_relpages() agree with pg_relation_size(). */
 	{sizes_wants_call, sizes_wrap_call},
+	/* Shows a trigger its sharded table instead of the shard. */
+	{shard_triggers_want_call, shard_triggers_wrap_call},
 	/* Keeps JIT-compiled code from bypassing the redirection of built-in functions. */
 	{redirect_wants_call, NULL},
 	/* Keeps nodedb's privileges from user code. */
@@ -240,6 +242,8 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 
 static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
 {
+	if (shard_statements_ignore_only(root, relid, rel))
+		return;
 	if (earlier.relation_info != NULL)
 		earlier.relation_info(root, relid, is_parent, rel);
 	tenant_relation_info(root, relid, is_parent, rel);		/* prunes the other shards */

@@ -217,7 +217,8 @@ def everything(c, schema, by="", parts=0):
 		"COMMENT ON TABLE @.main IS 'the main table'", "COMMENT ON COLUMN @.main.t IS 'text'", "COMMENT ON CONSTRAINT main_pkey ON @.main IS 'key'")
 		+ tuple("CREATE TABLE @.main_%d PARTITION OF @.main FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb WITH (fillfactor = '70', toast.autovacuum_enabled = 'false')"
 				% (i, parts, i) for i in range(parts))
-		+ tuple("ALTER TABLE @.main_%d OWNER TO keeper" % i for i in range(parts)) + ("ALTER TABLE @.main ALTER COLUMN t SET STATISTICS 77",)
+		+ tuple("ALTER TABLE @.main_{0} OWNER TO keeper, ENABLE ROW LEVEL SECURITY; GRANT SELECT ON @.main_{0} TO keeper".format(i) for i in range(parts))
+		+ ("ALTER TABLE @.main ALTER COLUMN t SET STATISTICS 77",)
 		+ (("ALTER TABLE @.main SET (fillfactor = 70, toast.autovacuum_enabled = false)",) if parts == 0 else ())])
 
 
@@ -266,7 +267,7 @@ def a_table_becomes_what_native_partitions_are(c):
 		equal([c.digest(i, "turned." + t) for t in ("main", "child")], rows)
 		for shard in range(4):
 			equal(c.digest(i, "turned.main_%d" % shard)[0], c.digest(i, "native.main_%d" % shard)[0], "rows of shard %d" % shard)
-	for sql in ("UPDATE {0}.main SET t = t || 'y', id = id + 1000 WHERE id % 7 = 0 AND id > 102", "DELETE FROM {0}.main WHERE id % 11 = 0 AND id > 102", "DELETE FROM {0}.parent WHERE k = 3",
+	for sql in ("SET nodedb.show_shards = on; UPDATE {0}.main SET t = t || 'y', id = id + 1000 WHERE id % 7 = 0 AND id > 102", "DELETE FROM {0}.main WHERE id % 11 = 0 AND id > 102", "DELETE FROM {0}.parent WHERE k = 3",
 				"INSERT INTO {0}.seen VALUES (5000, 'seen')"):
 		for schema in ("native", "turned"):
 			c.execute(3, sql.format(schema))

@@ -24,7 +24,7 @@ LAYOUT = ("SELECT pg_get_expr(relpartbound, oid), nodedb.table_group(oid) FROM p
           " JOIN pg_class ON oid = inhrelid WHERE inhparent = $1::regclass ORDER BY 1")
 LISTINGS = (
     "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()",
-    "SELECT tablename, indexname FROM pg_indexes WHERE schemaname = current_schema()",
+    "SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = current_schema()",
     "SELECT table_name, table_type FROM information_schema.tables"
     " WHERE table_schema = current_schema()",
     "SELECT table_name, column_name FROM information_schema.columns"
@@ -34,6 +34,8 @@ LISTINGS = (
     "SELECT constraint_name, unique_constraint_name FROM information_schema.referential_constraints"
     " WHERE constraint_schema = current_schema()",
     f"SELECT relname FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r'::char",
+    f"SELECT relname FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r'"
+    " AND NOT relispartition AND relispartition = 'f' AND relispartition IS FALSE",
     "SELECT relname FROM pg_namespace n LEFT JOIN pg_class ON relnamespace = n.oid"
     " AND relkind IN ('r', 'i') WHERE nspname = current_schema()",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
@@ -44,7 +46,7 @@ LISTINGS = (
 def places(c):
     replicas.place(c, 2, [1])
     replicas.place(c, 3, [2])
-    c.execute(1, "CREATE ROLE keeper")
+    c.execute(1, "CREATE ROLE keeper; CREATE ROLE reader")
 
 
 def outcome(session, sql):
@@ -125,7 +127,8 @@ def listings_show_tables_instead_of_shards(c):
             equal(p.sharded.value("SELECT count(*) FROM " + sql), "1", sql)
         for option, has_rows in ("-t", True), ("--exclude-table-data", False):
             equal("3\tthree" in client("pg_dump", option, "listed.firm", c.dsn(1)), has_rows)
-        dump_and_restore(c, "listed")
+        client("psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", c.dsn(1),
+               text=client("pg_dump", "--clean", "-n", "listed", c.dsn(2)))
         p.run("TABLE firm", "TABLE item", "EXECUTE tables", *LISTINGS)
         p.sharded.execute("SET nodedb.show_shards = on")
         equal(len(p.sharded.execute("EXECUTE tables")), 8)
@@ -172,10 +175,82 @@ def statements_work_as_on_a_plain_table(c):
         p.run("INSERT INTO tag VALUES ('a')", "UPDATE ONLY item SET tag = 'a' RETURNING *",
               "SELECT (SELECT count(*) FROM ONLY firm)",
               "SELECT * FROM item JOIN tag ON name = tag")
+        p.run("CREATE FUNCTION firms() RETURNS SETOF firm STABLE LANGUAGE sql AS 'TABLE ONLY firm'",
+              "SELECT * FROM firms() JOIN item USING (t)", "SELECT * FROM firms() WHERE t = 3",
+              "SELECT t FROM firms() UNION ALL SELECT count(*) FROM firms()")
         p.fail("23503", "DELETE FROM tag", "UPDATE item SET tag = 'b'")
         for copy in "used.firm TO STDOUT", "used.item (v, t) TO STDOUT CSV HEADER FORCE QUOTE v":
             equal(*(sorted(client("psql", "-Xc", "COPY " + copy, c.dsn(1) + other).splitlines())
                     for other in ("", " dbname=" + untidy.DATABASE)))
+
+
+@test
+def readers_of_a_table_may_read_its_shards(c):
+    with schema(c, "granted", SHOP + """; GRANT USAGE ON SCHEMA granted TO reader;
+            GRANT ALL ON firm TO reader; GRANT INSERT, SELECT (t, id) ON item TO reader;
+            ALTER DEFAULT PRIVILEGES IN SCHEMA granted GRANT SELECT ON TABLES TO reader""") as p:
+        p.shard("firm", "item")
+        reader = "SET LOCAL ROLE reader; "
+        for t in TENANTS:
+            p.fail("23505", f"{reader} INSERT INTO firm VALUES ({t}, 'x')",
+                   f"{reader} INSERT INTO item VALUES ({t}, 1)")
+        p.fail("23503", reader + "INSERT INTO item VALUES (9, 1)")
+        equal("3\tthree" in client("pg_dump", "--role=reader", "-tgranted.firm", c.dsn(2)), True)
+        for sql in "DELETE FROM firm_0", "TABLE item_0":
+            fails("42501", p.sharded.execute, reader + sql)
+        p.run("REVOKE SELECT ON firm FROM reader; GRANT SELECT ON item TO reader",
+              "ALTER TABLE item ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON item USING (t = 3)")
+        for is_restored in False, True:
+            if is_restored:
+                p.sharded.execute("SELECT nodedb.change_shard_count('item', 3, false)")
+                dump_and_restore(c, "granted")
+            p.run(reader + "TABLE item")
+            p.fail("23505", reader + "INSERT INTO item VALUES (3, 1)")
+            for shard in "firm_0", "item_0":
+                fails("42501", c.execute, 2, f"{reader} TABLE granted.{shard}")
+        p.run("ALTER TABLE item DISABLE ROW LEVEL SECURITY")
+        equal(c.execute(2, reader + "TABLE granted.item_1"), p.sharded.execute("TABLE item_1"))
+    same_schema(c)
+
+
+@test
+def triggers_see_the_table_and_no_false_events(c):
+    with schema(c, "audited", f"""
+            CREATE TABLE log (t int, id int, day date) PARTITION BY RANGE (day);
+            CREATE TABLE jan (gone int, LIKE log); ALTER TABLE jan DROP gone;
+            ALTER TABLE log ATTACH PARTITION jan {month(1)};
+            CREATE TABLE feb PARTITION OF log {month(2)}; CREATE TABLE audit (what text);
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit
+                VALUES ((TG_WHEN, TG_OP, TG_TABLE_NAME, TG_RELID::regclass, OLD, NEW));
+                RETURN coalesce(NEW, OLD); END';
+            CREATE TRIGGER early BEFORE UPDATE ON log FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE TRIGGER late AFTER INSERT OR UPDATE OR DELETE ON log
+                FOR EACH ROW EXECUTE FUNCTION note()""") as p:
+        p.run(fill("log", 1))
+        p.shard("log")
+        p.run(fill("log", 1), "UPDATE log SET id = 7, t = t",
+              "UPDATE log SET day = day + 31, t = 4 - t")
+        move = "UPDATE log SET t = 4 - t"
+        for sql in (move, f"WITH m AS ({move}) SELECT", "UPDATE feb SET t = 1 WHERE t = 3",
+                    "MERGE INTO log USING (SELECT) s ON true WHEN MATCHED THEN UPDATE SET t = 1"):
+            fails("0A000", p.sharded.execute, sql)
+        p.sharded.execute(f"BEGIN; SET nodedb.show_shards = on; {move}; ROLLBACK")
+        p.run("ALTER TABLE log DISABLE TRIGGER late", move, "TABLE log", "TABLE audit")
+        for when in "BEFORE", "AFTER":
+            p.run(f"CREATE TRIGGER t_{when} {when} INSERT OR DELETE ON log"
+                  " FOR EACH ROW EXECUTE FUNCTION note()")
+        p.run(fill("log", 1), "UPDATE jan SET t = 4 - t", "UPDATE jan SET t = 1 WHERE t = 3",
+              "UPDATE feb SET t = 3 WHERE t = 1", "DELETE FROM jan", "TABLE log", "TABLE audit")
+        fails("0A000", p.sharded.execute, move)
+
+
+@test
+def a_publication_keeps_the_name_of_its_table(c):
+    with schema(c, "sent", SHOP + "; CREATE PUBLICATION firms FOR TABLE firm") as p:
+        fails("0A000", p.shard, "firm")
+        p.run("ALTER PUBLICATION firms SET (publish_via_partition_root)")
+        p.shard("firm")
+        p.run("SELECT tablename FROM pg_publication_tables WHERE pubname = 'firms'")
 
 
 @test

@@ -20,6 +20,7 @@
 
 #include "capture/writeset.h"
 #include "scope.h"
+#include "shard_tree.h"
 #include "state/member/cluster_version.h"
 #include "util/catalog_scan.h"
 
@@ -27,6 +28,7 @@
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_shdepend.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -56,7 +58,11 @@ static List *add_relation(List *locks, Oid relid)
 {
 	char relkind = get_rel_relkind(relid);
 	RelationLock *lock;
+	ListCell *cell;
 
+	if (relkind == RELKIND_PARTITIONED_TABLE && shard_tree_is_sharded(relid))
+		foreach (cell, find_inheritance_children(relid, NoLock))
+			locks = add_relation(locks, lfirst_oid(cell));
 	if (!RELKIND_HAS_STORAGE(relkind) || IsCatalogRelationOid(relid) ||
 		ddl_relation_scope(relid) != DDL_CLUSTER)
 		return locks;

@@ -51,6 +51,8 @@ extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel
 	nodedb_pg_terminate_backend;
 /* operate/settings/change.c */
 extern Replacement settings_reload_conf;
+/* shards/listing.c */
+extern Replacement listing_index_definition;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size, sizes_relation_filepath;
@@ -62,6 +64,7 @@ extern Replacement nodedb_export_snapshot;
 #define SINCE_0_2 "lo_open"
 #define SINCE_0_4 "pg_notify"
 #define SINCE_0_6 "pg_cancel_backend"
+#define SINCE_0_7 "shard_kind"
 
 typedef struct Redirection
 {
@@ -121,6 +124,8 @@ static const Redirection redirections[] = {
 	{F_PG_INDEXES_SIZE, sizes_indexes_size, SINCE_0_6},
 	{F_PG_TOTAL_RELATION_SIZE, sizes_total_relation_size, SINCE_0_6},
 	{F_PG_RELATION_FILEPATH, sizes_relation_filepath, SINCE_0_6},
+	{F_PG_GET_INDEXDEF_OID, listing_index_definition, SINCE_0_7},
+	{F_PG_GET_INDEXDEF_OID_INT4_BOOL, listing_index_definition, SINCE_0_7},
 };
 
 static PGFunction originals[lengthof(redirections)];

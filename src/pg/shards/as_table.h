@@ -5,6 +5,7 @@
 #define NODEDB_SHARDS_AS_TABLE_H
 
 #include "hooks.h"
+#include "util/function_calls.h"
 
 /* ---- listing.c ---- */
 
@@ -16,6 +17,22 @@ extern void listing_hide_shards(Query *query);
 extern PlannerHook shard_statements_plan;
 extern ExecutorHook shard_statements_executor_start;
 extern UtilityHook shard_statements_utility;
+
+/* For ONLY in an inlined function. If true, the relation has been described again as a parent. */
+extern bool shard_statements_ignore_only(PlannerInfo *root, Oid relid, RelOptInfo *rel);
+
+/* ---- triggers.c ---- */
+
+extern CallFilter shard_triggers_want_call;
+extern CallWrapper shard_triggers_wrap_call;
+extern void shard_triggers_guard_moves(PlanState *state);
+
+/* ---- privileges.c ---- */
+
+extern void shard_privileges_pass_down(Oid relid);
+extern void shard_privileges_follow_grant(const GrantStmt *stmt);
+/* Raise an error for a shard that a query names, and whose rows row security would all hide. */
+extern void shard_privileges_check_policies(Oid relid);
 
 /* ---- commands.c ---- */
 

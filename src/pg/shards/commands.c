@@ -125,6 +125,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 		AlterTableCmd *cmd = lfirst(cell);
 
 		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner ||
+			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(cmd->subtype == AT_ReplicaIdentity && stmt->relation->inh))
 			for_shards = lappend(for_shards, cmd);
 		if (!is_replaced(cmd))
@@ -176,6 +177,7 @@ static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt 
 void shard_commands_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
+	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
@@ -188,4 +190,6 @@ void shard_commands_utility(UtilityCall *call)
 		enum_key_check_command((AlterEnumStmt *) stmt);
 	if (!is_done)
 		utility_next(call);
+	if (is_grant)
+		shard_privileges_follow_grant((GrantStmt *) stmt);
 }

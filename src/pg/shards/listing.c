@@ -33,6 +33,7 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/guc.h"
@@ -122,9 +123,25 @@ static bool has_prefix(const char *text, const char *prefix)
 	return text != NULL && strncmp(text, prefix, strlen(prefix)) == 0;
 }
 
+/* With relkind 'r', NOT relispartition would find neither the shards nor their table. */
+static bool is_negated_column(Node *node)
+{
+	const OpExpr *comparison = (OpExpr *) node;
+
+	if (is_notclause(node))
+		return IsA(get_notclausearg(node), Var);
+	if (IsA(node, BooleanTest))
+		return IsA(((BooleanTest *) node)->arg, Var) &&
+			   (((BooleanTest *) node)->booltesttype == IS_FALSE ||
+				((BooleanTest *) node)->booltesttype == IS_NOT_TRUE);
+	return IsA(node, OpExpr) && comparison->opno == BooleanEqualOperator &&
+		   IsA(linitial(comparison->args), Var) &&
+		   equal(lsecond(comparison->args), makeBoolConst(false, false));
+}
+
 static bool needs_real_catalogs(Node *node, Survey *survey)
 {
-	if (node == NULL)
+	if (node == NULL || is_negated_column(node))
 		return false;
 	if (IsA(node, Query))
 	{
@@ -324,6 +341,33 @@ static bool change_conditions(Node *node, Query *query)
 	else if (IsA(node, JoinExpr))
 		((JoinExpr *) node)->quals = change_condition(((JoinExpr *) node)->quals, query);
 	return false;
+}
+
+/* ---- pg_get_indexdef() ---- */
+
+PG_FUNCTION_INFO_V1(listing_index_definition);
+
+/* An index that is recreated with ON ONLY would be invalid, and would not enforce its key. */
+Datum listing_index_definition(PG_FUNCTION_ARGS)
+{
+	Datum result = PG_NARGS() == 1 ? pg_get_indexdef(fcinfo) : pg_get_indexdef_ext(fcinfo);
+	Oid index = PG_GETARG_OID(0);
+	const char *definition;
+	bool is_quoted = false;
+
+	if (fcinfo->isnull || (PG_NARGS() > 1 && PG_GETARG_INT32(1) != 0) ||
+		get_rel_relkind(index) != RELKIND_PARTITIONED_INDEX || session_sees_shards() ||
+		session_is_pg_dump() || !shard_tree_is_sharded(IndexGetRelation(index, true)))
+		return result;
+	definition = TextDatumGetCString(result);
+	for (const char *at = definition; *at != '\0'; at++)
+	{
+		is_quoted ^= *at == '"';
+		if (!is_quoted && has_prefix(at, " ONLY "))
+			return CStringGetTextDatum(
+				psprintf("%.*s%s", (int) (at - definition), definition, at + strlen(" ONLY")));
+	}
+	return result;
 }
 
 /* ---- the patterns of pg_dump ---- */

@@ -64,6 +64,7 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_publication.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "catalog/toasting.h"
@@ -343,7 +344,8 @@ check_names(const Sharding *p)
 			ereport(ERROR,
 					(errcode(ERRCODE_DUPLICATE_TABLE),
 					 errmsg("relation \"%s\" already exists", name),
-					 errdetail("A shard of table \"%s\" would have this name.", get_rel_name(p->relid))));
+					 errdetail("A shard of table \"%s\" would have this name.", get_rel_name(p->relid)),
+					 shard_tree_is_shard(there) ? errhint("Rename this shard of table \"%s\", and keep the number at its end.", shard_tree_application_name(there)) : 0));
 	}
 }
 
@@ -570,6 +572,7 @@ distribute(const Sharding *p, Rows rows)
 	shards = make_partitions(p, options);
 	hand_statistics_down(p->relid);
 	hand_validity_down(p->relid);
+	shard_privileges_pass_down(p->relid);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(p->relid, shards, p->n_shards);
 	else if (rows == ROWS_HERE)
@@ -897,6 +900,23 @@ check_asked(ShardsAsked *asked)
 	asked->tables = partitioned_find_pending(p);
 }
 
+/* A subscriber would get changes of tables that it does not have, and stop. */
+static void
+check_publications(Oid relid)
+{
+	List	   *all = list_concat(GetRelationPublications(relid), GetSchemaPublications(get_rel_namespace(relid)));
+	ListCell   *lc;
+
+	foreach(lc, list_concat(all, GetAllTablesPublications()))
+	{
+		Publication *publication = GetPublication(lfirst_oid(lc));
+
+		if (!publication->pubviaroot && !nodedb_show_shards && shard_tree_is_supported())
+			refuse(relid, psprintf("Publication \"%s\" lacks publish_via_partition_root, so it would send changes under the names of shards.", publication->name),
+				   "Set that option with ALTER PUBLICATION, or set nodedb.show_shards to on to accept those names.");
+	}
+}
+
 static void
 ask_create(void *arg)
 {
@@ -926,6 +946,7 @@ ask_create(void *arg)
 	else
 		copy_groups(p, PG_GETARG_OID(3), !PG_ARGISNULL(2), PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
 	check_asked(arg);
+	check_publications(p->relid);
 }
 
 static void

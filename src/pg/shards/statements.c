@@ -16,7 +16,9 @@
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/plancat.h"
 #include "parser/scansup.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 
 /* ---- ONLY, and catalog queries ---- */
@@ -42,6 +44,8 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 			*reads_catalog = true;
 		else if (table->relkind == RELKIND_PARTITIONED_TABLE && !table->inh && !is_insert_target)
 			table->inh = shard_tree_is_sharded(table->relid);
+		else if (table->relkind == RELKIND_RELATION && table->securityQuals != NIL)
+			shard_privileges_check_policies(table->relid);
 	}
 	if (query->hasSubLinks || query->cteList != NIL)
 		(void) query_tree_walker(query, adapt_tables, reads_catalog, QTW_IGNORE_RT_SUBQUERIES);
@@ -56,6 +60,18 @@ PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 	if (reads_catalog)
 		listing_hide_shards(query);
 	return planner_next(query, call);
+}
+
+bool shard_statements_ignore_only(PlannerInfo *root, Oid relid, RelOptInfo *rel)
+{
+	RangeTblEntry *table = root->simple_rte_array[rel->relid];
+
+	if (table->inh || table->relkind != RELKIND_PARTITIONED_TABLE || !shard_tree_is_sharded(relid))
+		return false;
+	table->inh = true;
+	rel->indexlist = NIL;
+	get_relation_info(root, relid, true, rel);
+	return true;
 }
 
 /* ---- RETURNING xmin and xmax ---- */
@@ -109,8 +125,12 @@ void shard_statements_executor_start(QueryDesc *query, const ExecutorCall *call)
 
 	executor_next(query, call);
 	use_heap_slots(query->planstate);
+	shard_triggers_guard_moves(query->planstate);
 	foreach (cell, query->estate->es_auxmodifytables)
+	{
 		use_heap_slots(lfirst(cell));
+		shard_triggers_guard_moves(lfirst(cell));
+	}
 }
 
 /* ---- COPY TO ---- */
@@ -185,10 +205,29 @@ static void remove_only(UtilityCall *call, int position)
 	((RangeVar *) list_nth(altered_tables(call), position))->inh = true;
 }
 
+/* pg_dump --clean drops the keys of the shards, which can only go with those of their table. */
+static bool drops_key_of_shard(const AlterTableStmt *stmt)
+{
+	const AlterTableCmd *cmd;
+	Oid relid;
+
+	if (!IsA(stmt, AlterTableStmt) || list_length(stmt->cmds) != 1 || apply_active ||
+		!restore_is_running())
+		return false;
+	cmd = linitial(stmt->cmds);
+	if (cmd->subtype != AT_DropConstraint)
+		return false;
+	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+	return shard_tree_is_shard(relid) && get_rel_relispartition(get_constraint_index(
+											 get_relation_constraint_oid(relid, cmd->name, true)));
+}
+
 void shard_statements_utility(UtilityCall *call)
 {
 	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
 
+	if (drops_key_of_shard((AlterTableStmt *) call->pstmt->utilityStmt))
+		return;
 	if (IsA(copy, CopyStmt) && !copy->is_from && copy->relation != NULL &&
 		shard_tree_is_sharded(RangeVarGetRelid(copy->relation, NoLock, true)))
 	{

@@ -1,0 +1,273 @@
+/*
+ * triggers.c: keeps a table's row triggers from doing something else once it is sharded.
+ *
+ * Invariants, unless nodedb.show_shards is on:
+ * 1. A trigger in a procedural language gets the name and OID of the table, not those of the shard.
+ * 2. PostgreSQL moves a row by deleting and inserting it, and fires the triggers of those events
+ *    instead of AFTER UPDATE. Between shards they are silenced, or else the move is refused.
+ */
+#include "as_table.h"
+
+#include "shard_tree.h"
+#include "util/catalog_scan.h"
+#include "util/hash_table.h"
+#include "util/relcache_callbacks.h"
+
+#include "access/tableam.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_partitioned_table.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_trigger.h"
+#include "catalog/pg_type.h"
+#include "commands/trigger.h"
+#include "executor/execPartition.h"
+#include "executor/executor.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/partcache.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+/* ---- TG_TABLE_NAME and TG_RELID ---- */
+
+typedef struct KnownPartition
+{
+	Oid relid;
+	Oid table; /* InvalidOid unless it is a shard */
+} KnownPartition;
+
+static struct
+{
+	uint64 invalidations;
+	uint64 built_at;
+	bool has_hash_partitions;
+	HTAB *partitions;
+} cache;
+
+static void count_invalidation(Datum arg, Oid relid)
+{
+	cache.invalidations++;
+}
+
+static void refresh_cache(void)
+{
+	uint64 invalidations;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	if (cache.invalidations == 0)
+	{
+		relcache_callbacks_add(count_invalidation);
+		cache.invalidations++;
+	}
+	invalidations = cache.invalidations;
+	if (cache.built_at == invalidations)
+		return;
+	hash_destroy(cache.partitions);
+	cache.partitions = NULL;
+	cache.has_hash_partitions = false;
+	scan = catalog_scan_all(PartitionedRelationId);
+	while (!cache.has_hash_partitions && (row = systable_getnext(scan)) != NULL)
+		cache.has_hash_partitions =
+			((Form_pg_partitioned_table) GETSTRUCT(row))->partstrat == PARTITION_STRATEGY_HASH;
+	catalog_scan_end(scan);
+	cache.partitions = hash_table_create("nodedb shards with triggers", 16, sizeof(Oid),
+										 sizeof(KnownPartition), CacheMemoryContext);
+	cache.built_at = invalidations;
+}
+
+static Oid table_of_shard(Oid relid)
+{
+	KnownPartition *known;
+
+	refresh_cache();
+	known = hash_search(cache.partitions, &relid, HASH_FIND, NULL);
+	if (known == NULL)
+	{
+		Oid table = shard_tree_is_supported() && shard_tree_is_shard(relid)
+						? shard_tree_parent(relid)
+						: InvalidOid;
+
+		known = hash_search(cache.partitions, &relid, HASH_ENTER, NULL);
+		known->table = table;
+	}
+	return known->table;
+}
+
+/* A function in C may use the relation's storage, so it needs the real one. */
+bool shard_triggers_want_call(Oid function)
+{
+	Oid language;
+
+	if (function < FirstNormalObjectId || get_func_rettype(function) != TRIGGEROID)
+		return false;
+	refresh_cache();
+	language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
+	return cache.has_hash_partitions && language != ClanguageId && language != INTERNALlanguageId;
+}
+
+Datum shard_triggers_wrap_call(WatchedCall *call)
+{
+	TriggerData *real = (TriggerData *) call->fcinfo->context;
+	FormData_pg_class form;
+	RelationData table;
+	TriggerData shown;
+	Datum result;
+	Oid relid;
+
+	if (!CALLED_AS_TRIGGER(call->fcinfo) || !real->tg_trigger->tgisclone || nodedb_show_shards ||
+		!shard_triggers_want_call(call->function))
+		return function_calls_continue(call);
+	relid = table_of_shard(RelationGetRelid(real->tg_relation));
+	if (!OidIsValid(relid) || !nodedb_pg_class(relid, &form))
+		return function_calls_continue(call);
+	/* The rows have the shard's columns, which lack the table's dropped ones. */
+	table = *real->tg_relation;
+	form.relnatts = table.rd_rel->relnatts;
+	table.rd_id = relid;
+	table.rd_rel = &form;
+	shown = *real;
+	shown.tg_relation = &table;
+	PinTupleDesc(table.rd_att);
+	call->fcinfo->context = (Node *) &shown;
+	result = function_calls_continue(call);
+	call->fcinfo->context = (Node *) real;
+	ReleaseTupleDesc(table.rd_att);
+	return result;
+}
+
+/* ---- rows that move ---- */
+
+#define EVENTS_OF_MOVE (TRIGGER_TYPE_DELETE | TRIGGER_TYPE_INSERT)
+
+/* Stands in for the partition constraint, whose failure makes PostgreSQL move the row. */
+typedef struct MoveGuard
+{
+	ExprState state;
+	ExprState *constraint;
+	ExprState *outer_bounds; /* the same without the shard's own bound */
+	EState *estate;
+	ModifyTableState *modify;
+	ResultRelInfo *result;
+	Relation shard;
+} MoveGuard;
+
+static const char *find_affected_trigger(const TriggerDesc *triggers, bool are_silenced)
+{
+	char silent = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA
+					  ? TRIGGER_FIRES_ON_ORIGIN
+					  : TRIGGER_FIRES_ON_REPLICA;
+
+	for (int i = 0; triggers != NULL && i < triggers->numtriggers; i++)
+	{
+		const Trigger *trigger = &triggers->triggers[i];
+
+		if (trigger->tgisclone && !trigger->tgisinternal &&
+			trigger->tgenabled != TRIGGER_DISABLED && trigger->tgenabled != silent &&
+			((TRIGGER_FOR_AFTER(trigger->tgtype) && TRIGGER_FOR_UPDATE(trigger->tgtype)) ||
+			 (!are_silenced && (trigger->tgtype & EVENTS_OF_MOVE) != 0)))
+			return trigger->tgname;
+	}
+	return NULL;
+}
+
+/* This changes the statement's own copy. */
+static void silence_triggers(const ResultRelInfo *shard)
+{
+	for (int i = 0; shard->ri_TrigDesc != NULL && i < shard->ri_TrigDesc->numtriggers; i++)
+	{
+		Trigger *trigger = &shard->ri_TrigDesc->triggers[i];
+
+		if (trigger->tgisclone && !trigger->tgisinternal)
+			trigger->tgtype &= ~EVENTS_OF_MOVE;
+	}
+}
+
+/* PostgreSQL routes the row again, and gets the same ResultRelInfo. */
+static ResultRelInfo *find_destination(const MoveGuard *guard, TupleTableSlot *row)
+{
+	MemoryContext caller = MemoryContextSwitchTo(guard->estate->es_query_cxt);
+	ModifyTableState *modify = guard->modify;
+	ResultRelInfo *root = modify->rootResultRelInfo;
+	TupleConversionMap *map = ExecGetChildToRootMap(guard->result);
+
+	if (modify->mt_partition_tuple_routing == NULL)
+	{
+		modify->mt_partition_tuple_routing =
+			ExecSetupPartitionTupleRouting(guard->estate, root->ri_RelationDesc);
+		modify->mt_root_tuple_slot = table_slot_create(root->ri_RelationDesc, NULL);
+	}
+	MemoryContextSwitchTo(caller);
+	if (map != NULL)
+		row = execute_attr_map_slot(map->attrMap, row, modify->mt_root_tuple_slot);
+	return ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, guard->estate);
+}
+
+static void prepare_move(const MoveGuard *guard, Oid table, TupleTableSlot *row)
+{
+	/* Other statements can also have real deletions and insertions. */
+	bool can_silence = guard->modify->operation == CMD_UPDATE &&
+					   RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table;
+	const char *trigger = find_affected_trigger(guard->result->ri_TrigDesc, can_silence);
+
+	if (trigger != NULL)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot move a row of table \"%s\" to another shard", get_rel_name(table)),
+			 errdetail("Trigger \"%s\" would treat the update as a DELETE and an INSERT.", trigger),
+			 errhint("To accept that, set nodedb.show_shards to on.")));
+	silence_triggers(guard->result);
+	silence_triggers(find_destination(guard, row));
+}
+
+static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
+{
+	MoveGuard *guard = (MoveGuard *) state;
+	Oid table;
+
+	*is_null = false;
+	if (guard->constraint == NULL)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(guard->estate->es_query_cxt);
+		List *bounds = RelationGetPartitionQual(guard->shard);
+
+		guard->outer_bounds = ExecPrepareCheck(list_delete_last(list_copy(bounds)), guard->estate);
+		guard->constraint = ExecPrepareCheck(bounds, guard->estate);
+		MemoryContextSwitchTo(caller);
+	}
+	if (ExecCheck(guard->constraint, context))
+		return BoolGetDatum(true);
+	table = table_of_shard(RelationGetRelid(guard->shard));
+	if (!OidIsValid(table))
+		return BoolGetDatum(false);
+	/* A row that leaves the application's own partition would also move without shards. */
+	if (ExecCheck(guard->outer_bounds, context))
+		prepare_move(guard, table, context->ecxt_scantuple);
+	return BoolGetDatum(false);
+}
+
+void shard_triggers_guard_moves(PlanState *state)
+{
+	ModifyTableState *modify = (ModifyTableState *) state;
+
+	if (!IsA(state, ModifyTableState) || nodedb_show_shards ||
+		(modify->operation != CMD_UPDATE && modify->operation != CMD_MERGE))
+		return;
+	for (int i = 0; i < modify->mt_nrels; i++)
+	{
+		ResultRelInfo *result = &modify->resultRelInfo[i];
+		const char *trigger = find_affected_trigger(result->ri_TrigDesc, false);
+		MoveGuard *guard;
+
+		if (trigger == NULL || result == modify->rootResultRelInfo)
+			continue;
+		guard = MemoryContextAlloc(state->state->es_query_cxt, sizeof(MoveGuard));
+		*guard = (MoveGuard){.state = {.type = T_ExprState, .evalfunc = check_row_stays},
+							 .estate = state->state,
+							 .shard = result->ri_RelationDesc,
+							 .modify = modify,
+							 .result = result};
+		result->ri_PartitionCheckExpr = &guard->state;
+	}
+}
