@@ -13,6 +13,7 @@
 
 #include "claim_log.h"
 #include "search.h"
+#include "stream_order.h"
 #include "timing.h"
 
 #include "capture/old_values.h"
@@ -81,6 +82,7 @@ static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 	key_search_encode(&value, part->key, values, nulls);
 	claim.hash = keys_value_or_null(part->index, values, nulls);
 	claim.value_bytes = value.len;
+	stream_order_check_addition(rel, part->key, claim.hash);
 	claim_log_append(&claim, value.data);
 	return true;
 }
@@ -105,16 +107,19 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 	foreach (cell, parts)
 	{
 		const ShardKey *part = lfirst(cell);
+		OldValue removed = OLD_VALUE_NONE;
 		uint64 hash;
 
 		if (old != NULL && row != NULL &&
 			!old_values_differ(rel, part->index->atts, values, nulls, row->tts_values,
 							   row->tts_isnull))
 			continue;
+		if (old != NULL)
+			removed = old_values_hash(rel, part->index, values, nulls, &hash);
+		if (removed != OLD_VALUE_NONE)
+			stream_order_note_removal(rel, part->key, removed == OLD_VALUE_HASHED ? &hash : NULL);
 		/* Without that part, a snapshot could show a value's next row before this removal. */
-		if ((row != NULL && claim_value(rel, part, row)) ||
-			(old != NULL &&
-			 old_values_hash(rel, part->index, values, nulls, &hash) != OLD_VALUE_NONE))
+		if ((row != NULL && claim_value(rel, part, row)) || removed != OLD_VALUE_NONE)
 			parts_include_groups(bms_make_singleton(PLACEMENT_DEFAULT));
 	}
 	leave_scratch(caller);
@@ -401,6 +406,7 @@ void claims_at_xact(XactEvent event)
 	if (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT && event != XACT_EVENT_PREPARE)
 		return;
 	claim_log_forget();
+	stream_order_forget();
 	key_timing_roll_back(InvalidSubTransactionId);
 	memset(&state, 0, sizeof(state));
 }
