@@ -267,7 +267,7 @@ def a_table_becomes_what_native_partitions_are(c):
 		equal([c.digest(i, "turned." + t) for t in ("main", "child")], rows)
 		for shard in range(4):
 			equal(c.digest(i, "turned.main_%d" % shard)[0], c.digest(i, "native.main_%d" % shard)[0], "rows of shard %d" % shard)
-	for sql in ("SET nodedb.show_shards = on; UPDATE {0}.main SET t = t || 'y', id = id + 1000 WHERE id % 7 = 0 AND id > 102", "DELETE FROM {0}.main WHERE id % 11 = 0 AND id > 102", "DELETE FROM {0}.parent WHERE k = 3",
+	for sql in ("UPDATE {0}.main SET t = t || 'y', id = id + 1000 WHERE id % 7 = 0 AND id > 102", "DELETE FROM {0}.main WHERE id % 11 = 0 AND id > 102", "DELETE FROM {0}.parent WHERE k = 3",
 				"INSERT INTO {0}.seen VALUES (5000, 'seen')"):
 		for schema in ("native", "turned"):
 			c.execute(3, sql.format(schema))

@@ -213,6 +213,11 @@ def readers_of_a_table_may_read_its_shards(c):
     same_schema(c)
 
 
+def check_warns(p, sql, text):
+    p.sharded.execute(sql)
+    equal(text in str(p.sharded.notices), True, f"a warning in {p.sharded.notices}")
+
+
 @test
 def triggers_see_the_table_and_no_false_events(c):
     with schema(c, "audited", f"""
@@ -231,6 +236,8 @@ def triggers_see_the_table_and_no_false_events(c):
         p.run(fill("log", 1), "UPDATE log SET id = 7, t = t",
               "UPDATE log SET day = day + 31, t = 4 - t")
         move = "UPDATE log SET t = 4 - t"
+        check_warns(p, f"BEGIN; {move}; ROLLBACK", "fires the wrong triggers")
+        p.run("CREATE UNIQUE INDEX global_key ON log (id, day) WHERE id < 0")
         for sql in (move, f"WITH m AS ({move}) SELECT", "UPDATE feb SET t = 1 WHERE t = 3",
                     "MERGE INTO log USING (SELECT) s ON true WHEN MATCHED THEN UPDATE SET t = 1"):
             fails("0A000", p.sharded.execute, sql)
@@ -247,7 +254,8 @@ def triggers_see_the_table_and_no_false_events(c):
 @test
 def a_publication_keeps_the_name_of_its_table(c):
     with schema(c, "sent", SHOP + "; CREATE PUBLICATION firms FOR TABLE firm") as p:
-        fails("0A000", p.shard, "firm")
+        check_warns(p, "BEGIN; SELECT nodedb.create_distributed_table('firm', 't'); ROLLBACK",
+                    "under the names of its shards")
         p.run("ALTER PUBLICATION firms SET (publish_via_partition_root)")
         p.shard("firm")
         p.run("SELECT tablename FROM pg_publication_tables WHERE pubname = 'firms'")

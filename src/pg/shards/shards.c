@@ -900,7 +900,7 @@ check_asked(ShardsAsked *asked)
 	asked->tables = partitioned_find_pending(p);
 }
 
-/* A subscriber would get changes of tables that it does not have, and stop. */
+/* This is no error, because release 0.6 allows it. */
 static void
 check_publications(Oid relid)
 {
@@ -911,9 +911,11 @@ check_publications(Oid relid)
 	{
 		Publication *publication = GetPublication(lfirst_oid(lc));
 
-		if (!publication->pubviaroot && !nodedb_show_shards && shard_tree_is_supported())
-			refuse(relid, psprintf("Publication \"%s\" lacks publish_via_partition_root, so it would send changes under the names of shards.", publication->name),
-				   "Set that option with ALTER PUBLICATION, or set nodedb.show_shards to on to accept those names.");
+		if (!publication->pubviaroot)
+			ereport(WARNING,
+					(errmsg("publication \"%s\" will publish the changes of table \"%s\" under the names of its shards", publication->name, get_rel_name(relid)),
+					 errdetail("A subscriber that lacks those tables will stop."),
+					 errhint("To keep the table's name, set publish_via_partition_root with ALTER PUBLICATION.")));
 	}
 }
 

@@ -8,6 +8,7 @@
  */
 #include "as_table.h"
 
+#include "capture/global_keys.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 #include "util/hash_table.h"
@@ -150,6 +151,7 @@ typedef struct MoveGuard
 	ModifyTableState *modify;
 	ResultRelInfo *result;
 	Relation shard;
+	bool has_warned;
 } MoveGuard;
 
 static const char *find_affected_trigger(const TriggerDesc *triggers, bool are_silenced)
@@ -203,22 +205,29 @@ static ResultRelInfo *find_destination(const MoveGuard *guard, TupleTableSlot *r
 	return ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, guard->estate);
 }
 
-static void prepare_move(const MoveGuard *guard, Oid table, TupleTableSlot *row)
+static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 {
 	/* Other statements can also have real deletions and insertions. */
 	bool can_silence = guard->modify->operation == CMD_UPDATE &&
 					   RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table;
 	const char *trigger = find_affected_trigger(guard->result->ri_TrigDesc, can_silence);
 
-	if (trigger != NULL)
-		ereport(
-			ERROR,
+	if (trigger == NULL)
+	{
+		silence_triggers(guard->result);
+		silence_triggers(find_destination(guard, row));
+		return;
+	}
+	if (guard->has_warned)
+		return;
+	guard->has_warned = true;
+	/* Release 0.6 allows the move, but cannot shard a table with a global key. */
+	ereport(global_keys_of_shard(guard->shard) != NIL ? ERROR : WARNING,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot move a row of table \"%s\" to another shard", get_rel_name(table)),
-			 errdetail("Trigger \"%s\" would treat the update as a DELETE and an INSERT.", trigger),
+			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
+					get_rel_name(table)),
+			 errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.", trigger),
 			 errhint("To accept that, set nodedb.show_shards to on.")));
-	silence_triggers(guard->result);
-	silence_triggers(find_destination(guard, row));
 }
 
 static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
