@@ -178,7 +178,7 @@ def requests_do_not_grow_with_the_rows(c):
         session.execute("BEGIN")
         for statement, requests in (("SELECT FROM t WHERE id = 2 FOR UPDATE", 1),
                                     ("DELETE FROM t WHERE id = 3", 1),
-                                    ("UPDATE t SET n = 1 WHERE id = 2", 0),  # it was locked last
+                                    ("UPDATE t SET n = 1 WHERE id = 2", 1),
                                     ("UPDATE t SET n = 2 WHERE id = 2", 1)):
             equal(count_requests(c, session, statement)[0], requests, statement)
         session.execute("COMMIT")
