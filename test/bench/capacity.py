@@ -48,8 +48,8 @@ def servers_equaled(cluster: Load, control: Load) -> list[float]:
 @contextlib.contextmanager
 def warmed_up(loads: list[Load], name: str, options: argparse.Namespace) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
-        for number, load in enumerate(loads, 1):
-            print(f"{name}: warming up system {number} of {len(loads)}", file=sys.stderr)
+        for load in loads:
+            print(f"{name}: warming up {len(load.servers)} servers", file=sys.stderr)
             with sites.early_channels(load.servers):
                 stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
         yield
@@ -89,18 +89,20 @@ def describe(cluster: Load, control: Load, requests: Counter[str]) -> dict[str, 
             f"{max(sample.private_mb for sample in cluster.samples):.0f}"}
 
 
-def compare_sizes(pairs: dict[int, tuple[Load, Load]], name: str,
-                  options: argparse.Namespace) -> dict[int, list[float]]:
-    loads = [load for pair in pairs.values() for load in pair]
-    with warmed_up(loads, name, options):
-        before = [sites.count_requests(cluster.servers) for cluster, _ in pairs.values()]
-        run_rounds(loads, options)
-    columns = [describe(cluster, control, sites.count_requests(cluster.servers) - earlier)
-               for (cluster, control), earlier in zip(pairs.values(), before)]
-    print(markdown_table([f"For each {name}", *(f"{count} nodes" for count in pairs)],
-                         [[title, *(column[title] for column in columns)] for title in columns[0]]),
-          end="\n\n", flush=True)
-    return {count: servers_equaled(*pair) for count, pair in pairs.items()}
+def compare_with_control(cluster: Load, control: Load, name: str,
+                         options: argparse.Namespace) -> dict[str, str]:
+    """Only these two take turns, because a cluster's branches exit after ten idle seconds."""
+    with warmed_up([control, cluster], name, options):
+        before = sites.count_requests(cluster.servers)
+        run_rounds([cluster, control], options)
+    return describe(cluster, control, sites.count_requests(cluster.servers) - before)
+
+
+def print_table(name: str, columns: dict[int, dict[str, str]]) -> None:
+    rows = [[title, *(column[title] for column in columns.values())]
+            for title in next(iter(columns.values()))]
+    print(markdown_table([f"For each {name}", *(f"{count} nodes" for count in columns)], rows),
+          end="\n\n")
 
 
 def compare_leaders(leader: Load, primary: Load, options: argparse.Namespace) -> None:
@@ -112,20 +114,28 @@ def compare_leaders(leader: Load, primary: Load, options: argparse.Namespace) ->
           f" takes {median(leader, busiest_node):.0f} µs.\n", flush=True)
 
 
-def measure(options: argparse.Namespace) -> dict[str, dict[int, list[float]]]:
+def measure(options: argparse.Namespace) -> chart.Capacity:
+    capacity: chart.Capacity = {name: {} for name in sites.SCRIPTS}
+    tables: dict[str, dict[int, dict[str, str]]] = {name: {} for name in sites.SCRIPTS}
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="nodedb-capacity-"))
         os.chmod(folder, 0o755)
         hardware = sites.real_hardware(folder)
-        clusters = {count: stack.enter_context(sites.nodedb(count)) for count in options.nodes}
-        if 3 in clusters:
-            with sites.postgresql(Streaming(f"{folder}/streaming", hardware)) as streaming:
-                compare_leaders(Load(clusters[3], 1), Load(streaming, 1), options)
         plain = [stack.enter_context(sites.postgresql(Plain(f"{folder}/plain{i}", hardware)))[0]
                  for i in range(max(options.nodes))]
-        return {name: compare_sizes({count: (Load(servers, count), Load(plain[:count], count))
-                                     for count, servers in clusters.items()}, name, options)
-                for name in sites.SCRIPTS}
+        for count in options.nodes:
+            print(f"starting {count} nodes", file=sys.stderr)
+            with sites.nodedb(count) as servers:
+                for name in sites.SCRIPTS:
+                    pair = Load(servers, count), Load(plain[:count], count)
+                    tables[name][count] = compare_with_control(*pair, name, options)
+                    capacity[name][count] = servers_equaled(*pair)
+                if count == sites.FACTOR:
+                    with sites.postgresql(Streaming(f"{folder}/streaming", hardware)) as streaming:
+                        compare_leaders(Load(servers, 1), Load(streaming, 1), options)
+    for name, columns in tables.items():
+        print_table(name, columns)
+    return capacity
 
 
 def main() -> None:
