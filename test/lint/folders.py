@@ -39,7 +39,7 @@ MAY_USE = {
     "notify": {"session", "capture"},
     "activity": set(),
     "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence", "session",
-                 REMOTE, SETTINGS},
+                 "shards", REMOTE, SETTINGS},
     SETTINGS: set(),
     "call": {"activity", "sequence", SETTINGS},
     COMPARE: {"sequence", "session", "capture", REMOTE},
