@@ -22,8 +22,19 @@ extern bool nodedb_show_shards;
 
 /* A function of the extension that takes one OID, or InvalidOid if its version is too old. */
 extern Oid shard_tree_function(const char *name);
+
+/*
+ * A node that joins has the newest extension, but must replay each command as its origin ran it.
+ * The command's record therefore has this mark among its settings if the origin had version 0.7.
+ */
+#define SHARD_TREE_RECORD_MARK "nodedb_origin.shard_trees"
+/* During a replay, whether the record has the mark. Otherwise NULL. */
+extern const bool *shard_tree_replayed_mark;
+
 static inline bool shard_tree_is_supported(void)
 {
+	if (shard_tree_replayed_mark != NULL)
+		return *shard_tree_replayed_mark;
 	return OidIsValid(shard_tree_function("shard_kind"));
 }
 

@@ -16,6 +16,7 @@
  */
 #include "ddl_internal.h"
 #include "results.h"
+#include "shard_tree.h"
 #include "state/commit/schema_version.h"
 #include "util/setting_lookup.h"
 
@@ -130,6 +131,8 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 	const ListCell *lc;
 	NdBuf		buf;
 
+	if (shard_tree_is_supported())
+		pairs = lappend(lappend(pairs, SHARD_TREE_RECORD_MARK), "on");
 	/* nothing below raises before the buffer is freed */
 	nd_buf_init(&buf);
 	nd_buf_u8(&buf, results != NIL ? FORMAT_RESULTS : OidIsValid(type_oids) ? WIRE_SCHEMA_FORMAT_TYPE_OIDS : FORMAT);

@@ -27,6 +27,7 @@
 #include "ddl/role/role_relay.h"
 #include "restriction.h"
 #include "results.h"
+#include "shard_tree.h"
 #include "capture/value_names.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
@@ -317,12 +318,16 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	TimestampTz xact_time = GetCurrentTransactionStartTimestamp();
 	TimestampTz statement_time = GetCurrentStatementStartTimestamp();
 	Command		command = {.text = r->text, .refused = refused, .type_oids = r->type_oids, .results = r->results};
+	const bool *outer_mark = shard_tree_replayed_mark;
+	bool		has_mark = false;
 	AlterFunctionStmt *settings;
 	Node	   *stmt;
 
 	/* Setting the abbreviations parses a file, which takes as long as a small command. */
 	for (int i = 0; i < r->n_pairs; i++)
-		if (strcmp(r->keys[i], "timezone_abbreviations") != 0 || strcmp(r->values[i], GetConfigOption(r->keys[i], false, false)) != 0)
+		if (strcmp(r->keys[i], SHARD_TREE_RECORD_MARK) == 0)
+			has_mark = true;
+		else if (strcmp(r->keys[i], "timezone_abbreviations") != 0 || strcmp(r->values[i], GetConfigOption(r->keys[i], false, false)) != 0)
 			setting_save(r->keys[i], r->values[i]);
 	setting_save("default_tablespace", "");
 	setting_save("check_function_bodies", "off");
@@ -331,6 +336,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	settings = ddl_take_settings(stmt);
 	PG_TRY();
 	{
+		shard_tree_replayed_mark = &has_mark;
 		set_times(r->xact_time, r->statement_time);
 		rights_in_session(session_role, role, ddl_restriction(stmt), run_as_at_origin, &command);
 		if (settings != NULL)
@@ -338,6 +344,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	}
 	PG_FINALLY();
 	{
+		shard_tree_replayed_mark = outer_mark;
 		set_times(xact_time, statement_time);
 	}
 	PG_END_TRY();
