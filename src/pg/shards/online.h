@@ -22,7 +22,7 @@
  *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. A bulk applier takes it while it prepares the schema change,
  *    because the last pass grows with the table and must not delay other commits. All others, and a preparation that starts again, copy the rows under the lock.
  * 3. Whether a node takes what it has prepared or copies under the lock, the same rows end in the same tables. No node needs another's copy.
- * 4. The builder holds ACCESS SHARE on the table and its local shards until it yields: what it copies has the same columns and files all the time. It gives way to whoever waits for more.
+ * 4. The builder holds ACCESS SHARE on the table and its local shards until it yields: what it copies has the same columns and files all the time. It yields to any session that waits for a conflicting lock.
  */
 #ifndef NODEDB_DDL_SHARDS_ONLINE_H
 #define NODEDB_DDL_SHARDS_ONLINE_H
