@@ -15,6 +15,7 @@
 #include "costs.h"
 #include "filter.h"
 #include "fragment.h"
+#include "large_parameters.h"
 #include "portable.h"
 #include "references.h"
 #include "split.h"
@@ -23,6 +24,7 @@
 #include "placement.h"
 #include "scale/remote/planner.h"
 #include "scale/remote/view.h"
+#include "shmem.h"
 #include "state/replica/replicas.h"
 #include "state/member/cluster_version.h"
 #include "state/member/node_properties.h"
@@ -248,6 +250,8 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 		remote_planner_allows_all_scans = all_scans;
 	}
 	PG_END_TRY();
+	if (nodedb_shared != NULL && placement_groups() > 1)
+		large_parameters_restore(plan, call->params);
 	return plan;
 }
 
