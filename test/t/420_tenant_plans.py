@@ -222,6 +222,14 @@ def a_function_that_sets_the_tenant_loses_no_rows(c):
         for change in "by_setting(2)", "pg_temp.indirect(2)", "set_config('app.t', '2', true)":
             for value in "pg_temp.tenant()", f"ANY (ARRAY[{SETTING}, 1])":
                 compare(pair, f"SELECT {change}, (SELECT sum(v) FROM a WHERE t = {value})")
+        compare(pair, "ALTER FUNCTION pg_temp.indirect STABLE")
+        for value in "pg_temp.tenant()", f"ANY (ARRAY[{SETTING}, 1])":
+            query = f"SELECT sum(v) FROM a WHERE t = {value}"
+            compare(pair, f"SELECT pg_temp.indirect(1), ({query})")
+            fails("55000", pair[0].execute, f"SELECT pg_temp.indirect(2), ({query})")
+            pair[0].execute(f"BEGIN; DECLARE k CURSOR FOR {query}; SET app.t = 2")
+            fails("55000", pair[0].execute, "FETCH k")
+            pair[0].execute("ROLLBACK")
         compare(pair, "SET enable_partition_pruning = off", hidden)
 
 
@@ -368,6 +376,9 @@ def the_shards_share_one_copy_of_a_large_constant(c):
         before = int(sharded.value(peak))
         sql = "SELECT count(*) FROM a WHERE v::text < repeat('5', 1000000)"
         equal(sharded.value(sql), plain.value(sql))
+        for sql, value in (("SELECT count(*) FROM a WHERE v::text < $1", "5" * 1000000),
+                           ("SELECT sum(v) FROM a WHERE id = ANY ($1)", set(range(0, 9000, 7)))):
+            equal(sharded.value(sql, str(value)), plain.value(sql, str(value)))
         megabytes = (int(sharded.value(peak)) - before) / 1024
     equal(megabytes < 20, True, f"{megabytes:.0f} MB for a constant of 1 MB")
 

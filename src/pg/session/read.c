@@ -32,6 +32,7 @@
 #include "foreign_key_query.h"
 #include "hooks.h"
 #include "placement.h"
+#include "scale/tenant/initial_pruning.h"
 #include "state/replica/replicas.h"
 #include "state/commit/order_gaps.h"
 #include "shmem.h"
@@ -155,7 +156,7 @@ read_plan_groups(QueryDesc *query, ReadGroups *groups)
 
 	if (tables_read(query->plannedstmt, NULL, groups) != READS_DISTRIBUTED)
 		return false;
-	if (!groups->all && bms_membership(groups->some) == BMS_MULTIPLE && (scanned = read_prune_plan(query)) != NULL)
+	if (!groups->all && bms_membership(groups->some) == BMS_MULTIPLE && (scanned = initial_pruning_predict(query)) != NULL)
 		(void) tables_read(query->plannedstmt, scanned, groups);
 	return true;
 }

@@ -176,11 +176,6 @@ pg_noreturn extern void read_raise_old_snapshot(void);
 /* Whether the plan reads replicated tables, and of which groups. Pruned partitions do not count. */
 extern bool read_plan_groups(QueryDesc *query, ReadGroups *groups);
 
-/* ---- read_prune.c ---- */
-
-/* The range table indexes that a plan uses after its initial pruning, or NULL if it has no pruning. */
-extern Bitmapset *read_prune_plan(const QueryDesc *query);
-
 /* ---- read_upsert.c ---- */
 
 /* Whether any part of the plan is an INSERT with ON CONFLICT. */

@@ -7,11 +7,13 @@
  *    so it fails otherwise.
  * 3. A template names no chosen shard, so a statement locks only those of its current tenant.
  * 4. A plan fails if they no longer hold after its first run, because it may have missed rows.
+ * 5. Invariants 2 and 4 also apply to PostgreSQL's own pruning, if the plan has an opaque tenant.
  */
 #include "tenant.h"
 
 #include "cache.h"
 #include "current_of.h"
+#include "initial_pruning.h"
 #include "prune.h"
 
 #include "placement.h"
@@ -71,6 +73,19 @@ static void set_note(PlannedStmt *plan, List *note)
 static List *get_choices(const PlannedStmt *plan)
 {
 	return get_note(plan) != NIL ? list_nth(get_note(plan), NOTE_CHOICES) : NIL;
+}
+
+/* The tenant can change in a user's function, in a trigger, or before a cursor's first row. */
+static void note_opaque_tenant(PlannedStmt *plan, const TenantPruning *pruning, int options)
+{
+	if (pruning->has_opaque_tenant && (plan->invalItems != NIL || plan->resultRelations != NIL ||
+									   (options & CURSOR_OPT_FAST_PLAN)))
+		linitial_node(RangeTblEntry, plan->rtable)->joinrightcols = list_make1_int(true);
+}
+
+static bool has_opaque_tenant(const PlannedStmt *plan)
+{
+	return plan->rtable != NIL && linitial_node(RangeTblEntry, plan->rtable)->joinrightcols != NIL;
 }
 
 static List *append_number(List *note, uint64 number)
@@ -206,6 +221,7 @@ PlannedStmt *tenant_plan(Query *query, PlannerCall *call)
 	if ((pruning.has_opaque_tenant || depends_on_settings(pruning.choices)) &&
 		may_change_settings((Node *) unplanned, NULL))
 		return plan_all_shards(unplanned, call);
+	note_opaque_tenant(plan, &pruning, call->options);
 	if (pruning.choices == NIL)
 		return plan;
 	later_planners = call->next;
@@ -224,6 +240,7 @@ static PlannedStmt *plan_for_shard(const QueryDesc *query, int more_options)
 		&(PlannerCall){query->sourceText, options, NULL, later_planners}, &pruning);
 
 	set_note(plan, list_make1(pruning.choices));
+	note_opaque_tenant(plan, &pruning, options);
 	return plan;
 }
 
@@ -331,9 +348,15 @@ static bool reads_first_row_of_portal(const QueryDesc *query)
 }
 
 /* The query may have got another plan while it ran (session/read_again.c). */
+static bool selects_same_shards(const QueryDesc *query)
+{
+	return tenant_choices_still_hold(get_choices(query->plannedstmt), query->params) &&
+		   (!has_opaque_tenant(query->plannedstmt) || initial_pruning_still_holds(query));
+}
+
 static void check_tenant_is_unchanged(const QueryDesc *query)
 {
-	if (!tenant_choices_still_hold(get_choices(query->plannedstmt), query->params))
+	if (!selects_same_shards(query))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("statement has changed a setting that selects its shard"),
@@ -347,11 +370,12 @@ void tenant_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	const List *choices = get_choices(query->plannedstmt);
 	/* A cursor that has returned rows keeps its shard, whatever the setting is now. */
-	bool is_checked = depends_on_settings(choices) &&
+	bool is_checked = (depends_on_settings(choices) || has_opaque_tenant(query->plannedstmt)) &&
 					  (!query->already_executed || reads_first_row_of_portal(query));
 
-	if (is_checked && reads_first_row_of_portal(query) &&
-		!tenant_choices_still_hold(choices, query->params))
+	/* The unnamed portal runs right after its start, so the later check is enough. */
+	if (is_checked && reads_first_row_of_portal(query) && ActivePortal->name[0] != '\0' &&
+		!selects_same_shards(query))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot read cursor \"%s\" because its query now selects another shard",

@@ -1,14 +1,14 @@
 /*
- * read_prune.c: finds the partitions that a plan will scan, before the plan is started.
+ * initial_pruning.c: finds the partitions that a plan will scan, before the plan is started.
  *
  * A generic plan names every partition, and so does a plan whose key comes from a STABLE function.
  * The executor prunes them when it starts, but a statement must wait before that. So such a plan is
  * first started as EXPLAIN would start it, and ended again.
  *
  * Invariant: the real start prunes the same partitions. It could differ only through a function
- * that reads tables, and a statement with such a function waits for all groups anyway (read.c).
+ * that reads tables, and a statement with such a function waits for all groups anyway.
  */
-#include "read_internal.h"
+#include "initial_pruning.h"
 
 #include "util/permission_hook.h"
 
@@ -81,23 +81,35 @@ static void start_trial(QueryDesc *trial)
 						 standard_ExecutorStart(trial, EXEC_FLAG_EXPLAIN_ONLY));
 }
 
-Bitmapset *read_prune_plan(const QueryDesc *query)
+static Bitmapset *find_used_relations(const QueryDesc *query)
+{
+	Bitmapset *used = bms_make_singleton(0); /* no relation has this number */
+	ListCell *cell;
+
+	(void) collect_relations(query->planstate, &used);
+	foreach (cell, query->estate->es_subplanstates)
+		(void) collect_relations(lfirst(cell), &used);
+	return used;
+}
+
+Bitmapset *initial_pruning_predict(const QueryDesc *query)
 {
 	PlannedStmt *plan = query->plannedstmt;
 	Bitmapset *used;
 	QueryDesc *trial;
-	ListCell *cell;
 
 	if (!may_prune(plan->planTree) && !any_may_prune(plan->subplans))
 		return NULL;
-	used = bms_make_singleton(0); /* no relation has this number */
 	trial = CreateQueryDesc(plan, query->sourceText, query->snapshot, InvalidSnapshot,
 							None_Receiver, query->params, query->queryEnv, 0);
 	start_trial(trial);
-	(void) collect_relations(trial->planstate, &used);
-	foreach (cell, trial->estate->es_subplanstates)
-		(void) collect_relations(lfirst(cell), &used);
+	used = find_used_relations(trial);
 	standard_ExecutorEnd(trial);
 	FreeQueryDesc(trial);
 	return used;
+}
+
+bool initial_pruning_still_holds(const QueryDesc *query)
+{
+	return bms_is_subset(initial_pruning_predict(query), find_used_relations(query));
 }
