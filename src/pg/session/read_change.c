@@ -52,8 +52,7 @@ static struct
 	uint64 term;
 } early;
 
-/* Those of foreign keys do not count for an UPDATE. They fire afterward, and only for a row. */
-static bool fires_triggers(Oid relid, CmdType command)
+static bool has_triggers(Oid relid, bool counts_foreign_keys)
 {
 	Relation rel = RelationIdGetRelation(relid);
 	bool fires = false;
@@ -61,7 +60,7 @@ static bool fires_triggers(Oid relid, CmdType command)
 	if (!RelationIsValid(rel))
 		return true;
 	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
-		fires |= command != CMD_UPDATE ||
+		fires |= counts_foreign_keys ||
 				 RI_FKey_trigger_type(rel->trigdesc->triggers[i].tgfoid) == RI_TRIGGER_NONE;
 	RelationClose(rel);
 	return fires;
@@ -84,7 +83,8 @@ static bool changes_one_row(const QueryDesc *query, Oid relid, StringInfo key)
 {
 	const PlannedStmt *plan = query->plannedstmt;
 
-	return row_key(query, relid, key) && !fires_triggers(relid, plan->commandType) &&
+	/* The foreign key triggers of an UPDATE fire afterward, and only for a row. */
+	return row_key(query, relid, key) && !has_triggers(relid, plan->commandType != CMD_UPDATE) &&
 		   !IsA(outerPlan(plan->planTree), Result) &&
 		   !contain_volatile_functions((Node *) outerPlan(plan->planTree)->qual);
 }
@@ -128,7 +128,7 @@ bool read_change_is_early(QueryDesc *query, bool must_read)
 	if ((early.term == 0 && !IsTransactionBlock()) || !changes_one_row(query, relid, &key))
 		return false;
 	/* A table with foreign keys is read back after a wait, which notices a lost lock. */
-	if (IsTransactionBlock() && !fires_triggers(relid, CMD_UNKNOWN))
+	if (IsTransactionBlock() && !has_triggers(relid, true))
 		read_own_begin(query, relid, &key, early.group, early.term);
 	if (early.term == 0)
 		return false;

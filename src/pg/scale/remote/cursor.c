@@ -191,11 +191,11 @@ void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirec
 	request_end(request);
 }
 
-void cursor_start_known(Cursor *cursor, HeapTuple row, ScanDirection direction)
+void cursor_start_known(Cursor *cursor, HeapTuple row)
 {
 	MemoryContext caller;
 
-	cursor_start(cursor, NULL, NULL, direction);
+	cursor_start(cursor, NULL, NULL, ForwardScanDirection);
 	if (row == NULL)
 		return;
 	caller = MemoryContextSwitchTo(cursor->batch_context);

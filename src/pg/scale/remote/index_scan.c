@@ -95,7 +95,7 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 		memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
 	cursor_reset(fetch->cursor);
 	if (is_search && insert_batch_search(scan, &row))
-		cursor_start_known(fetch->cursor, row, ForwardScanDirection);
+		cursor_start_known(fetch->cursor, row);
 }
 
 /* A constraint's scan keeps all its conditions, because their operators must be immutable. */

@@ -77,7 +77,7 @@ extern bool cursor_is_started(const Cursor *cursor);
 extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
 						 ScanDirection direction);
 /* Start a scan whose result is known to be this row, or none. */
-extern void cursor_start_known(Cursor *cursor, HeapTuple row, ScanDirection direction);
+extern void cursor_start_known(Cursor *cursor, HeapTuple row);
 /* Like cursor_reset(), but keeps the rows if they are all here. */
 extern void cursor_rewind(Cursor *cursor);
 /* The row is valid until the next call. Returns NULL at the end. */
