@@ -114,6 +114,14 @@ def compare_leaders(leader: Load, primary: Load, options: argparse.Namespace) ->
           f" takes {median(leader, busiest_node):.0f} µs.\n", flush=True)
 
 
+def measure_sequence_holder(followers: Load, options: argparse.Namespace) -> None:
+    """The last server of this load is the leader, which has no clients."""
+    with followers.connected("SELECT nextval('event_id_seq')", options.clients, WARM_UP):
+        run_rounds([followers], options, saturated=True)
+    cost = median(followers, lambda sample: sample.costs("node")[followers.entry_count])
+    print(f"The holder of a sequence takes {cost:.1f} µs for another node's nextval().\n")
+
+
 def measure(options: argparse.Namespace) -> chart.Capacity:
     capacity: chart.Capacity = {name: {} for name in sites.SCRIPTS}
     tables: dict[str, dict[int, dict[str, str]]] = {name: {} for name in sites.SCRIPTS}
@@ -133,6 +141,7 @@ def measure(options: argparse.Namespace) -> chart.Capacity:
                 if count == sites.FACTOR:
                     with sites.postgresql(Streaming(f"{folder}/streaming", hardware)) as streaming:
                         compare_leaders(Load(servers, 1), Load(streaming, 1), options)
+                    measure_sequence_holder(Load(servers[::-1], count - 1), options)
     for name, columns in tables.items():
         print_table(name, columns)
     return capacity

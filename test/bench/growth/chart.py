@@ -8,8 +8,8 @@ import matplotlib.figure
 
 from .simulation import Messages
 
-COLORS = ("#0072b2", "#e69f00", "#009e73")
-MARKERS = "os^"
+COLORS = ("#0072b2", "#e69f00", "#009e73", "#cc79a7")
+MARKERS = "os^v"
 
 # For each load and number of nodes, the plain servers that the cluster equaled in each round.
 Capacity = dict[str, dict[int, list[float]]]

@@ -7,7 +7,9 @@ from suite.results import markdown_table
 
 from . import HERE
 
-LOADS = {"read": "Strong read", "write": "Write", "serial_write": "Write with nextval()"}
+# By the simulator's load and its number of clients on each node.
+LOADS = {("read", 1): "Strong read", ("write", 1): "Write",
+         ("serial_write", 1): "Write with nextval()", ("serial_write", 32): "The same, 32 clients"}
 
 # For each load and number of nodes, the frames of the busiest node for one transaction.
 Messages = dict[str, dict[int, float]]
@@ -19,7 +21,7 @@ def count_messages() -> Messages:
                                      cwd=os.path.join(HERE, "..", "..", ".."))
     runs = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
     return {title: {run["nodes"]: run["busiest"] for run in runs
-                    if run["load"] == load and run["clients_per_node"] == 1}
+                    if (run["load"], run["clients_per_node"]) == load}
             for load, title in LOADS.items()}
 
 
