@@ -233,6 +233,17 @@ def a_function_that_sets_the_tenant_loses_no_rows(c):
         compare(pair, "SET enable_partition_pruning = off", hidden)
 
 
+@test
+def an_exhausted_empty_cursor_ignores_a_new_tenant(c):
+    with sessions(c) as pair:
+        for value in SETTING, f"ANY (ARRAY[{SETTING}, 1])":
+            compare(pair, "BEGIN",
+                    f"DECLARE k SCROLL CURSOR FOR SELECT * FROM a WHERE t = {value} AND id = 2",
+                    "FETCH k", "SET app.t = 2", "FETCH k", "FETCH PRIOR k")
+            fails("55000", pair[0].execute, "FETCH FIRST k")
+            compare(pair, "ROLLBACK")
+
+
 def sums(session):
     return [outcome(session, f"EXECUTE q ({tenant})") for tenant in TENANTS]
 

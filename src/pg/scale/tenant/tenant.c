@@ -337,13 +337,16 @@ void tenant_executor_start(QueryDesc *query, const ExecutorCall *call)
 	executor_next(query, call);
 }
 
-/* COMMIT rewinds a scrollable cursor WITH HOLD to store its rows. */
+/*
+ * A cursor that has found no row is at both its start and its end, and reads nothing more.
+ * COMMIT rewinds a scrollable cursor WITH HOLD to store its rows.
+ */
 static bool reads_first_row_of_portal(const QueryDesc *query)
 {
 	const PortalData *portal = ActivePortal;
 
 	return portal != NULL && portal->queryDesc == query &&
-		   (portal->atStart ||
+		   ((portal->atStart && !portal->atEnd) ||
 			(portal->holdStore != NULL && (portal->cursorOptions & CURSOR_OPT_SCROLL)));
 }
 
