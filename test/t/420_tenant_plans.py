@@ -388,6 +388,8 @@ def the_shards_share_one_copy_of_a_large_constant(c):
         sql = "SELECT count(*) FROM a WHERE v::text < repeat('5', 1000000)"
         equal(sharded.value(sql), plain.value(sql))
         for sql, value in (("SELECT count(*) FROM a WHERE v::text < $1", "5" * 1000000),
+                           ("SELECT count(*) FROM (SELECT FROM a WHERE v::text > $1 FOR SHARE) s",
+                            "9" * 1000000),
                            ("SELECT sum(v) FROM a WHERE id = ANY ($1)", set(range(0, 9000, 7)))):
             equal(sharded.value(sql, str(value)), plain.value(sql, str(value)))
         megabytes = (int(sharded.value(peak)) - before) / 1024

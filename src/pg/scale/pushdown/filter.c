@@ -37,13 +37,15 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
+#define LARGE_FILTER_BYTES (256 * 1024)
+
 typedef struct FilteredScan
 {
 	dlist_node link;
 	MemoryContextCallback on_delete;
 	ScanState *node;
-	bool is_encoded;
-	StringInfo bytes; /* NULL: it has no condition that can be sent */
+	MemoryContext memory; /* of `bytes`; NULL until they are built */
+	StringInfo bytes;	  /* NULL: it has no condition that can be sent */
 } FilteredScan;
 
 /* What EXPLAIN shows below a filtered scan. */
@@ -113,6 +115,37 @@ static const void *descriptor_of(const ScanState *node)
 	return node->ss_currentScanDesc;
 }
 
+/* A statement would otherwise keep a large input once for each shard. */
+static void free_large_filters(const EState *estate)
+{
+	dlist_iter iter;
+
+	dlist_foreach (iter, &scans)
+	{
+		FilteredScan *scan = dlist_container(FilteredScan, link, iter.cur);
+
+		if (scan->bytes == NULL || scan->node->ps.state != estate ||
+			scan->bytes->len < LARGE_FILTER_BYTES)
+			continue;
+		MemoryContextDelete(scan->memory);
+		scan->memory = NULL;
+		scan->bytes = NULL;
+	}
+}
+
+static void build_filter(FilteredScan *scan)
+{
+	const EState *estate = scan->node->ps.state;
+	MemoryContext memory =
+		AllocSetContextCreate(estate->es_query_cxt, "nodedb filter", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(memory);
+
+	free_large_filters(estate);
+	scan->bytes = encode_filter(scan->node);
+	scan->memory = memory;
+	MemoryContextSwitchTo(caller);
+}
+
 /* The filter is built at the first request, so a scan that never runs evaluates no input. */
 static const StringInfoData *find_filter(const void *descriptor)
 {
@@ -124,14 +157,8 @@ static const StringInfoData *find_filter(const void *descriptor)
 
 		if (descriptor_of(scan->node) != descriptor)
 			continue;
-		if (!scan->is_encoded)
-		{
-			MemoryContext caller = MemoryContextSwitchTo(scan->node->ps.state->es_query_cxt);
-
-			scan->bytes = encode_filter(scan->node);
-			scan->is_encoded = true;
-			MemoryContextSwitchTo(caller);
-		}
+		if (scan->memory == NULL)
+			build_filter(scan);
 		return scan->bytes;
 	}
 	return NULL;

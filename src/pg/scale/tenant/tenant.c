@@ -363,8 +363,8 @@ static void check_tenant_is_unchanged(const QueryDesc *query)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("statement has changed a setting that selects its shard"),
-				 errdetail("The statement compares a distribution column with a setting that one "
-						   "of its functions or triggers has changed."),
+				 errdetail("The statement compares a distribution column with a setting or a "
+						   "function's result that has changed while it ran."),
 				 errhint("Change the setting in a separate statement, or set "
 						 "enable_partition_pruning to off.")));
 }
