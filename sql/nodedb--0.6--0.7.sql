@@ -206,31 +206,82 @@ GRANT SELECT ON setting_differences TO pg_read_all_settings;
 
 -- ---- sharded tables as the application sees them (src/pg/shards/as_table.h) ----
 
-CREATE FUNCTION shard_kind(relation oid) RETURNS "char"
-	AS 'MODULE_PATHNAME', 'nodedb_shard_kind' LANGUAGE C STABLE STRICT PARALLEL SAFE;
-COMMENT ON FUNCTION shard_kind IS 'Classifies a relation for catalog listings (internal).';
+CREATE FUNCTION shard_view(value anyelement, relation oid, question int, view int) RETURNS anyelement
+	AS 'MODULE_PATHNAME', 'nodedb_shard_view' LANGUAGE C STABLE PARALLEL RESTRICTED;
+COMMENT ON FUNCTION shard_view IS 'Hides shards in a catalog query (internal).';
 CREATE FUNCTION shard_parent_name(relation oid) RETURNS name
 	AS 'MODULE_PATHNAME', 'nodedb_shard_parent_name' LANGUAGE C STABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION shard_parent_name IS 'Names the table of a shard for pg_dump (internal).';
 CREATE FUNCTION enum_label_hash(value anyenum, seed bigint) RETURNS bigint
 	AS 'MODULE_PATHNAME', 'nodedb_enum_label_hash' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION enum_label_hash IS 'Hashes an enum distribution column (internal).';
-GRANT EXECUTE ON FUNCTION shard_kind, shard_parent_name, enum_label_hash TO PUBLIC;
+GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBLIC;
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
+-- Sharding such a table again must give the same shards, and its rows must fit in one transaction.
+CREATE FUNCTION whole_tables(patterns text[])
+	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
+	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+SELECT t.oid, min(l.objoid), min(partattrs[0])
+FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = 'h'
+	 JOIN pg_inherits ON inhparent = t.oid JOIN pg_class s ON s.oid = inhrelid
+	 LEFT JOIN pg_class toast ON toast.oid = s.reltoastrelid
+	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
+GROUP BY t.oid
+HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
+   AND sum(s.relpages::bigint + coalesce(toast.relpages, 0)) * current_setting('block_size')::int
+	   <= pg_size_bytes(current_setting('nodedb.max_transaction_size')) / 4
+   AND count(DISTINCT (s.reloptions, toast.reloptions)::text) = 1
+   AND NOT bool_or(
+	s.relname ~ ANY (patterns)
+	OR (s.relnamespace, s.relowner, s.reltablespace, s.relrowsecurity, s.relforcerowsecurity)
+	   <> (t.relnamespace, t.relowner, t.reltablespace, t.relrowsecurity, false)
+	OR s.relreplident NOT IN ('d', t.relreplident)
+	OR EXISTS (SELECT FROM unnest(s.relacl) item
+			   WHERE NOT coalesce(t.relacl, acldefault('r', t.relowner)) @> item)
+	OR EXISTS (SELECT FROM pg_description WHERE objoid = s.oid)
+	OR EXISTS (SELECT FROM pg_depend WHERE classid = s.tableoid AND objid IN (s.oid, t.oid) AND deptype = 'e')
+	OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped
+			   GROUP BY attname
+			   HAVING count(DISTINCT (attnotnull, attstattarget, attstorage, (
+						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
+						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
+	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
+			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
+				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
+					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
+	-- Everything that depends on the shard must have come from its table.
+	OR EXISTS (SELECT FROM pg_depend d
+			   WHERE refclassid IN ('pg_class'::regclass, 'pg_type'::regclass)
+					 AND refobjid IN (s.oid, s.reltype) AND deptype <> 'i' AND objid <> s.oid
+					 AND CASE classid
+		WHEN 'pg_attrdef'::regclass THEN (SELECT adrelid = s.oid FROM pg_attrdef WHERE oid = objid)
+		WHEN 'pg_class'::regclass THEN (SELECT relkind = 'i' FROM pg_class WHERE oid = objid)
+		WHEN 'pg_constraint'::regclass THEN (
+			SELECT conparentid <> 0 OR NOT conislocal OR contype IN ('n', 't') FROM pg_constraint WHERE oid = objid)
+		WHEN 'pg_trigger'::regclass THEN true END IS NOT TRUE)
+	OR EXISTS (SELECT FROM pg_trigger g WHERE tgrelid = s.oid AND NOT tgisinternal
+			   AND tgenabled IS DISTINCT FROM (SELECT tgenabled FROM pg_trigger WHERE oid = g.tgparentid))
+	OR EXISTS (SELECT FROM pg_index x JOIN pg_class i ON i.oid = indexrelid
+			   WHERE indrelid = s.oid AND indisvalid AND (indisclustered OR NOT EXISTS (
+					SELECT FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhparent
+					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions)))
+	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND NOT indisvalid)) $$;
+COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
+GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
+
 -- ---- planning the shards, and finding the data ----
 
--- colocate_with is polymorphic, so that it takes both a regclass and the word 'none'.
-DROP FUNCTION create_distributed_table(regclass, name, int, regclass);
-CREATE FUNCTION create_distributed_table(relation regclass, column_name name,
-	shards int DEFAULT NULL, colocate_with anycompatible DEFAULT NULL::text,
-	shard_count int DEFAULT NULL)
+-- Because of cstring, only a call with "shard_count =>" chooses this form.
+CREATE FUNCTION create_distributed_table(relation regclass, column_name cstring, shard_count int)
 	RETURNS void AS 'MODULE_PATHNAME', 'nodedb_distribute_table' LANGUAGE C VOLATILE;
-COMMENT ON FUNCTION create_distributed_table IS
-	'Shards a table that you own by the hash of a column. The default for shards, or its synonym '
-	'shard_count, is four for each data group. If colocate_with names a sharded table instead '
-	'of ''none'', corresponding shards go to the same group.';
+COMMENT ON FUNCTION create_distributed_table(regclass, cstring, int) IS
+	'Shards a table that you own by the hash of a column. The default is four shards for each data '
+	'group. With colocate_with, corresponding shards go to the same group.';
+COMMENT ON FUNCTION create_distributed_table(regclass, name, int, regclass) IS
+	'Shards a table that you own by the hash of a column. The default is four shards for each data '
+	'group. With colocate_with, corresponding shards go to the same group.';
 COMMENT ON FUNCTION rebalance IS
 	'Spreads each group over the zones, and evens out the nodes'' bytes. The function returns when '
 	'all moves have finished.';
@@ -263,6 +314,23 @@ CREATE FUNCTION table_size(relation regclass, all_replicas boolean DEFAULT false
 COMMENT ON FUNCTION table_size IS
 	'Returns a table''s bytes over all nodes. It includes indexes, partitions and shards. It '
 	'measures one replica of each, and with all_replicas multiplies that by their number.';
+
+-- PostgreSQL chooses the shard before a BEFORE INSERT row trigger (tgtype 7) runs. A trigger counts
+-- unless each NEW and each RETURN in its code has a form that cannot change the column.
+CREATE FUNCTION key_triggers(relation regclass, column_name text) RETURNS SETOF name
+	LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET jit = off
+	SET standard_conforming_strings = on AS $body$
+SELECT tgname
+FROM nodedb.table_tree(relation) relid JOIN pg_trigger ON tgrelid = relid AND tgtype & 7 = 7
+	 JOIN pg_proc p ON p.oid = tgfoid JOIN pg_language l ON l.oid = prolang
+WHERE CASE WHEN lanname <> 'plpgsql' THEN NOT prosrc ^@ 'tsvector_update_trigger' ELSE EXISTS (
+	SELECT FROM regexp_matches(regexp_replace(prosrc, '^\s*--[^''"$*]*$', '', 'gn'),
+		'\mreturn\s+(?:new|old|null)\s*;'
+		'|(?:[=<>|]|\m(?:if|elsif|and|or|not|when|where))[ (]*\mnew\.'
+		'|\mnew\.(?:([\w$]+)|"([^"]+)")|\m(new|return|call)\M', 'gi') use
+	WHERE use[3] IS NOT NULL OR lower(coalesce(use[1], use[2])) = lower(column_name)) END
+ORDER BY 1 $body$;
+COMMENT ON FUNCTION key_triggers IS 'The triggers that may assign a new row''s column (internal).';
 
 CREATE FUNCTION shard_obstacle(relation regclass, column_name name) RETURNS text
 	AS 'MODULE_PATHNAME', 'nodedb_shard_obstacle' LANGUAGE C VOLATILE STRICT;
@@ -297,12 +365,6 @@ WITH foreign_keys AS MATERIALIZED (
 			FROM pg_index JOIN pg_class i ON i.oid = indexrelid
 			WHERE indrelid = c.oid AND indisunique AND a.attnum <> ALL (indkey[0:indnkeyatts - 1])
 		   ) AS global_keys,
-		   -- PostgreSQL chooses the shard before a BEFORE INSERT row trigger (tgtype 7) runs.
-		   (SELECT min(tgname) FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid,
-				 regexp_matches(prosrc, '(?:(?:;|begin|then|else|--[^\n]*\n)\s*new\."?(\w+)"?\s*='
-					'|new\."?(\w+)"?\s*:=|into\s+(?:strict\s+)?new\."?(\w+))', 'gi') assigned
-			WHERE tgrelid = c.oid AND tgtype & 7 = 7
-				  AND lower(array_to_string(assigned, '')) = lower(a.attname)) AS key_trigger,
 		   (SELECT max(null_frac) FROM pg_stats s
 			WHERE (schemaname, tablename, s.attname) = (nspname, c.relname, a.attname)) AS nulls
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -326,7 +388,6 @@ WITH foreign_keys AS MATERIALIZED (
 		WHEN EXISTS (SELECT FROM pg_extension WHERE extname = 'pg_partman'
 					 AND name ^@ (extnamespace::regnamespace || '.template_'))
 			THEN 'It is a template of pg_partman.'
-		WHEN key_trigger IS NOT NULL THEN format('Trigger %I assigns %I.', key_trigger, key)
 		WHEN nulls > 0.5 AND tables IS NULL THEN format('Most rows have no %I.', key)
 		ELSE nodedb.shard_obstacle(oid, key) END AS obstacle
 	FROM facts
@@ -371,8 +432,8 @@ WITH foreign_keys AS MATERIALIZED (
 SELECT oid::regclass, action, bytes, reason, command FROM steps ORDER BY phase, name $$;
 COMMENT ON FUNCTION shard_plan IS
 	'Returns the plan of nodedb shard. Run its commands in order, each in its own transaction.';
-GRANT EXECUTE ON FUNCTION create_distributed_table, place_schema, shard_of, table_tree, table_size,
-	shard_obstacle, shard_plan TO PUBLIC;
+GRANT EXECUTE ON FUNCTION create_distributed_table(regclass, cstring, int), place_schema, shard_of,
+	table_tree, table_size, key_triggers, shard_obstacle, shard_plan TO PUBLIC;
 
 -- ---- PostgreSQL major upgrades (src/pg/state/member/major_upgrade.h) ----
 

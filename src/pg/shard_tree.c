@@ -19,6 +19,7 @@
 #include "utils/varlena.h"
 
 bool nodedb_show_shards;
+bool nodedb_shard_triggers;
 const bool *shard_tree_replayed_mark;
 
 Oid shard_tree_function(const char *name)

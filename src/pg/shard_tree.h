@@ -19,6 +19,7 @@
 #define SHARD_TREE_LABEL_PREFIX "shards "
 
 extern bool nodedb_show_shards;
+extern bool nodedb_shard_triggers;
 
 /* A function of the extension that takes one OID, or InvalidOid if its version is too old. */
 extern Oid shard_tree_function(const char *name);
@@ -35,7 +36,7 @@ static inline bool shard_tree_is_supported(void)
 {
 	if (shard_tree_replayed_mark != NULL)
 		return *shard_tree_replayed_mark;
-	return OidIsValid(shard_tree_function("shard_kind"));
+	return OidIsValid(shard_tree_function("shard_parent_name"));
 }
 
 /* The table or index of which this one is a partition, or InvalidOid. */

@@ -217,7 +217,7 @@ def everything(c, schema, by="", parts=0):
 		"COMMENT ON TABLE @.main IS 'the main table'", "COMMENT ON COLUMN @.main.t IS 'text'", "COMMENT ON CONSTRAINT main_pkey ON @.main IS 'key'")
 		+ tuple("CREATE TABLE @.main_%d PARTITION OF @.main FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb WITH (fillfactor = '70', toast.autovacuum_enabled = 'false')"
 				% (i, parts, i) for i in range(parts))
-		+ tuple("ALTER TABLE @.main_{0} OWNER TO keeper, ENABLE ROW LEVEL SECURITY; GRANT SELECT ON @.main_{0} TO keeper".format(i) for i in range(parts))
+		+ tuple("ALTER TABLE @.main_{0} OWNER TO keeper, ENABLE ROW LEVEL SECURITY".format(i) for i in range(parts))
 		+ ("ALTER TABLE @.main ALTER COLUMN t SET STATISTICS 77",)
 		+ (("ALTER TABLE @.main SET (fillfactor = 70, toast.autovacuum_enabled = false)",) if parts == 0 else ())])
 

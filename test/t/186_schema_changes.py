@@ -228,7 +228,8 @@ def sharded_tables_are_indexed_concurrently(c):
 
 
 def validity(c, node, database=None):
-    return c.value(node, "SELECT array_agg(DISTINCT convalidated) FROM pg_constraint"
+    return c.value(node, "SET nodedb.show_shards = on;"
+                         "SELECT array_agg(DISTINCT convalidated) FROM pg_constraint"
                          " WHERE conname = 's_f_fkey'", database=database)
 
 

@@ -8,6 +8,7 @@ import concurrent.futures
 import contextlib
 import os
 import subprocess
+import tempfile
 import threading
 
 from harness import (Cluster, Error, equal, fails, fixture, long_test, main, poll, same_everywhere,
@@ -38,6 +39,20 @@ LISTINGS = (
     " AND NOT relispartition AND relispartition = 'f' AND relispartition IS FALSE",
     "SELECT relname FROM pg_namespace n LEFT JOIN pg_class ON relnamespace = n.oid"
     " AND relkind IN ('r', 'i') WHERE nspname = current_schema()",
+    *(f"SELECT relname, relkind, reloptions FROM pg_class c LEFT JOIN pg_inherits ON inhrelid = oid"
+      f" WHERE relnamespace = {HERE} AND {condition}" for condition in (
+          "relkind = 'r' AND inhrelid IS NULL", "'r' = relkind AND NOT relhassubclass",
+          "relkind = 'r' AND oid NOT IN (SELECT inhrelid FROM pg_inherits)",
+          "relkind = 'r' AND NOT coalesce(relispartition, false)",
+          "relkind NOT IN ('p', 'i')"
+          " AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = oid)",
+          "relkind IN ('r', 'p') AND oid NOT IN (SELECT partrelid FROM pg_partitioned_table)")),
+    "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
+    " EXCEPT SELECT relname FROM pg_inherits JOIN pg_class ON oid = inhrelid",
+    f"SELECT relkind::text, count(*) FROM pg_class WHERE relnamespace = {HERE} AND relkind <> 'v'"
+    " GROUP BY ROLLUP (relkind)",
+    "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
+    f"SELECT conname FROM pg_constraint WHERE connamespace = {HERE}",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
     f" WHERE contype = 'f' AND connamespace = {HERE}")
 
@@ -98,9 +113,12 @@ def client(program, *arguments, text=None):
 
 
 def dump_and_restore(c, name):
-    text = client("pg_dump", "-n", name, c.dsn(2))
-    c.execute(1, f"DROP SCHEMA {name} CASCADE")
-    client("psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", c.dsn(1), text=text)
+    """Restore a dump of the shards, and then one of whole tables."""
+    for options in " options=-cnodedb.show_shards=on", "":
+        text = client("pg_dump", "-n", name, c.dsn(2) + options)
+        equal("BY HASH" in text, bool(options), "partitions in the dump")
+        c.execute(1, f"DROP SCHEMA {name} CASCADE")
+        client("psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", c.dsn(1), text=text)
 
 
 SHOP = """
@@ -122,16 +140,108 @@ def listings_show_tables_instead_of_shards(c):
         p.run("EXECUTE tables", *LISTINGS)
         equal("firm_0" in client("psql", "-Xc", r"\dt listed.*", c.dsn(2)), False)
         for sql in ("firm_0", "pg_class WHERE oid = 'firm_0'::regclass",
+                    "pg_tables WHERE tablename = 'firm_0' AND schemaname = 'listed'",
+                    "pg_class WHERE relkind = 'p' AND oid = 'firm'::regclass",
+                    "pg_class JOIN pg_inherits ON inhrelid = oid"
+                    " WHERE relkind = 'r' AND inhparent = 'firm'::regclass AND relname ~ '0'",
                     "pg_stat_user_tables WHERE relid = 'firm_0'::regclass",
                     "nodedb.shards WHERE shard_name = 'firm_0'::regclass"):
             equal(p.sharded.value("SELECT count(*) FROM " + sql), "1", sql)
-        for option, has_rows in ("-t", True), ("--exclude-table-data", False):
-            equal("3\tthree" in client("pg_dump", option, "listed.firm", c.dsn(1)), has_rows)
         client("psql", "-Xq1", "-v", "ON_ERROR_STOP=1", "-f-", c.dsn(1),
                text=client("pg_dump", "--clean", "-n", "listed", c.dsn(2)))
         p.run("TABLE firm", "TABLE item", "EXECUTE tables", *LISTINGS)
         p.sharded.execute("SET nodedb.show_shards = on")
         equal(len(p.sharded.execute("EXECUTE tables")), 8)
+
+
+@test
+def a_dump_has_whole_tables(c):
+    def dump(*options, other=""):
+        text = client("pg_dump", *options, c.dsn(1) + other)
+        return sorted(line for line in text.splitlines() if not line.startswith("\\"))
+
+    with schema(c, "dumped", SHOP + """; CREATE INDEX ON item (v);
+            ALTER TABLE firm ADD UNIQUE (name),
+            ADD n serial, SET (fillfactor = 70, toast.autovacuum_enabled = off)""") as p, \
+            tempfile.TemporaryDirectory() as archive:
+        p.shard("firm", "item")
+        layout = p.sharded.execute(LAYOUT, "firm")
+        for options in (["-ndumped"], ["-tdumped.firm", "--inserts"],
+                        ["-ndumped", "-a", "-T*.firm_?"],
+                        ["-ndumped", "--exclude-table-data=dumped.firm"]):
+            options += ["--no-security-labels", "--no-table-access-method"]
+            equal(*([line for line in dump(*options, other=other) if "setval" not in line]
+                    for other in ("", " dbname=" + untidy.DATABASE)), options)
+        client("pg_dump", "-ndumped", "-j2", "-Fd", "-f", archive, c.dsn(2))
+        for damage, options in (("TRUNCATE firm CASCADE", ["-a", "-tfirm"]),
+                                ("DROP TABLE firm CASCADE", ["-tfirm"]),
+                                ("DROP SCHEMA dumped CASCADE", ["-j2"])):
+            p.sharded.execute(damage)
+            client("pg_restore", *options, "-d", c.dsn(1), archive)
+            p.run("TABLE firm")
+            equal(p.sharded.execute(LAYOUT, "firm"), layout)
+        p.run("TABLE item", *LISTINGS)
+        p.fail("23505", "INSERT INTO firm VALUES (3, 'x')", "UPDATE firm SET name = 'x'")
+        equal("COPY dumped.firm_1" in str(dump("-tdumped.firm_1")), True)
+
+
+@test
+def a_dump_keeps_what_belongs_to_a_shard(c):
+    whole = "SELECT count(*) FROM nodedb.whole_tables('{}') WHERE relation = 'item'::regclass"
+    with schema(c, "custom", SHOP) as p:
+        p.shard("item")
+        equal(p.sharded.value(whole), "1")
+        for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
+                    "GRANT SELECT ON item_0 TO reader", "GRANT SELECT (v) ON item_0 TO reader",
+                    "COMMENT ON TABLE item_0 IS 'x'", "CREATE POLICY p ON item_0",
+                    *("ALTER TABLE item_0 " + change for change in (
+                        "ADD CHECK (v > 0)", "ALTER v SET DEFAULT 1", "SET (fillfactor = 50)",
+                        "ALTER v SET NOT NULL", "CLUSTER ON item_0_pkey"))):
+            equal(p.sharded.value(f"BEGIN; {sql}; {whole}"), "0", sql)
+            p.sharded.execute("ROLLBACK")
+        p.sharded.execute("ALTER TABLE item_0 ADD CHECK (v > 0)")
+        dump = subprocess.run([BIN + "/pg_dump", "-cv", "-ncustom", c.dsn(2)], check=True,
+                              text=True, capture_output=True)
+        equal(("v > 0" in dump.stdout, "names of its shards" in dump.stderr), (True, True))
+        client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=dump.stdout)
+        p.run("TABLE item")
+
+
+@test
+def a_renamed_table_makes_room_for_another(c):
+    with schema(c, "renamed", "CREATE TABLE log AS SELECT generate_series(1, 4) t") as p:
+        p.shard("log")
+        p.run("ALTER TABLE log RENAME TO old", "CREATE TABLE log AS SELECT t + 1 AS t FROM old")
+        p.shard("log")
+        dump_and_restore(c, "renamed")
+        p.run("TABLE log", "TABLE old", LISTINGS[0])
+        equal(c.execute(2, "SELECT pg_partition_root('renamed.log_0'),"
+                        " pg_partition_root('renamed.log_v2_0')"), [("renamed.old", "renamed.log")])
+
+
+@test
+def grants_on_shards_and_functions_keep_their_meaning(c):
+    with schema(c, "direct", SHOP + "; GRANT USAGE ON SCHEMA direct TO PUBLIC;"
+                "ALTER TABLE item ENABLE ROW LEVEL SECURITY") as p:
+        p.shard("item")
+        p.sharded.execute("ALTER TABLE item_0 DISABLE ROW LEVEL SECURITY;"  # as in release 0.6
+                          "GRANT SELECT ON item_0 TO keeper; GRANT ALL ON item TO reader;"
+                          "REVOKE INSERT ON item FROM reader;"
+                          "CREATE POLICY p ON item_1 USING (false)")
+        equal(len(c.execute(2, "SET ROLE keeper; TABLE direct.item_0")), 1)
+        fails("42501", c.execute, 2, "SET ROLE reader; TABLE direct.item_0")
+        p.run("ALTER TABLE item DISABLE ROW LEVEL SECURITY")
+        equal(c.execute(2, "SET ROLE reader; TABLE direct.item_1"), [])
+        functions = ("ALL ON ROUTINE"
+                     " nodedb.create_distributed_table(regclass, name, int, regclass),"
+                     " nodedb.change_shard_count, nodedb.shard_table")
+        p.sharded.execute(f"REVOKE {functions} FROM PUBLIC")
+        for call in ("change_shard_count('item', 3, false)",
+                     "create_distributed_table('firm', 't', shard_count => 2)"):
+            error = outcome(p.sharded, "SET ROLE keeper; SELECT nodedb." + call)
+            equal("denied for function" in error[1], True)
+        p.sharded.execute(f"GRANT {functions} TO PUBLIC")
+    same_schema(c)
 
 
 @test
@@ -241,7 +351,7 @@ def triggers_see_the_table_and_no_false_events(c):
         for sql in (move, f"WITH m AS ({move}) SELECT", "UPDATE feb SET t = 1 WHERE t = 3",
                     "MERGE INTO log USING (SELECT) s ON true WHEN MATCHED THEN UPDATE SET t = 1"):
             fails("0A000", p.sharded.execute, sql)
-        p.sharded.execute(f"BEGIN; SET nodedb.show_shards = on; {move}; ROLLBACK")
+        p.sharded.execute(f"BEGIN; SET nodedb.shard_triggers = on; {move}; ROLLBACK")
         p.run("ALTER TABLE log DISABLE TRIGGER late", move, "TABLE log", "TABLE audit")
         for when in "BEFORE", "AFTER":
             p.run(f"CREATE TRIGGER t_{when} {when} INSERT OR DELETE ON log"
@@ -368,7 +478,9 @@ def time_partitions_are_sharded_now_and_later(c):
               fill("mar", 3), f"ALTER TABLE log ATTACH PARTITION mar {month(3)}",
               "CREATE INDEX counted ON ONLY log (n)", "CREATE INDEX CONCURRENTLY part ON jan (n)",
               "ALTER INDEX counted ATTACH PARTITION part", "DROP INDEX counted",
-              "DELETE FROM ONLY rest WHERE t = 1 RETURNING *", *LISTINGS[:2])
+              "DELETE FROM ONLY rest WHERE t = 1 RETURNING *", *LISTINGS[:2],
+              "SELECT relname FROM pg_inherits JOIN pg_class ON oid = inhrelid"
+              " WHERE inhparent = 'log'::regclass AND relkind = 'r'")
         p.fail("23514", f"CREATE TABLE sep PARTITION OF log {month(9)}")
         dump_and_restore(c, "timed")
         p.run(f"CREATE TABLE apr PARTITION OF log {month(4)}",

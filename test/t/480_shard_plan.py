@@ -23,6 +23,8 @@ CREATE TABLE stamped (tenant_id int);
 CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN NEW.tenant_id = 7; RETURN NEW; END';
 CREATE TRIGGER stamp BEFORE INSERT ON stamped FOR EACH ROW EXECUTE FUNCTION stamp();
+CREATE TABLE sent (tenant_id int);
+CREATE PUBLICATION feed FOR TABLE sent;
 CREATE TABLE version (n int);
 CREATE TABLE visit (tenant_id int);
 INSERT INTO tenant SELECT generate_series(1, 20);
@@ -37,8 +39,9 @@ PLAN = [
     ("visit", "shard", "It has tenant_id"),
     ("avatar", "keep", "It references a sharded table"),
     ("derived", "keep", "is a generated column"),
+    ("sent", "keep", "lacks publish_via_partition_root"),
     ("sparse", "keep", "Most rows have no tenant_id"),
-    ("stamped", "keep", "Trigger stamp assigns tenant_id"),
+    ("stamped", "keep", 'Trigger "stamp" may assign column "tenant_id"'),
     ("version", "keep", "It has no column tenant_id"),
 ]
 SHARD = ("shard", "-d", "shop", "--by", "tenant_id")
@@ -74,6 +77,27 @@ def a_dry_run_gives_reasons_and_changes_nothing(c):
 
 
 @test
+def a_trigger_must_be_known_to_keep_the_tenant(c):
+    harmless = ("NEW.n := NEW.t", "IF NEW.t IS NULL THEN RETURN NULL; END IF",
+                "\n-- Stamp the new row.\nSELECT 1 INTO NEW.n WHERE 1 = NEW.t")
+    others = ("SELECT 1, 2 INTO NEW.n, NEW.t", "NEW := jsonb_populate_record(NEW, '{}')",
+              '/* if */ new."t" = 1', "-- if\nNEW . t = 1", "RETURN ROW(1, 2)",
+              "DECLARE r ALIAS FOR new; BEGIN r.t = 1; END", "CALL p(x => NEW.t)")
+    with c.connect(1) as session:
+        session.execute("BEGIN; CREATE TABLE log (t int, n int) PARTITION BY LIST (n);"
+                        "CREATE TABLE part PARTITION OF log DEFAULT")
+        for code in harmless + others:
+            session.execute("CREATE OR REPLACE FUNCTION f() RETURNS trigger LANGUAGE plpgsql"
+                            f" AS $$BEGIN {code}; RETURN NEW; END$$; CREATE OR REPLACE TRIGGER g"
+                            " BEFORE INSERT ON part FOR EACH ROW EXECUTE FUNCTION f()")
+            equal(session.value("SELECT action FROM nodedb.shard_plan('t')"
+                                " WHERE table_name = 'log'::regclass"),
+                  "shard" if code in harmless else "keep", code)
+        session.execute("SELECT nodedb.create_distributed_table('log', 't', 2); ROLLBACK")
+        equal("a trigger changes their shard" in str(session.notices), True)
+
+
+@test
 def an_interrupted_plan_resumes_on_another_node(c):
     rows = c.execute(1, "TABLE invoice ORDER BY id", database="shop")
     with c.connect(1, database="shop") as writer:
@@ -104,11 +128,10 @@ def argument_forms_shards_of_values_and_sizes(c):
     for table in "abc":
         c.execute(1, "CREATE TABLE %s AS SELECT nullif(g, 0)::bigint AS k"
                   " FROM generate_series(0, 30) g" % table)
-    fails("22023", c.execute, 1, distribute % "'a', 'k', 2, shard_count => 3")
     fails("42P01", c.execute, 1, distribute % "'a', 'k', colocate_with => 'typo'")
     fails("42809", c.execute, 1, "SELECT nodedb.shard_of('a', 1)")
     equal(c.value(1, "SELECT nodedb.table_size('a', all_replicas => true)"), str(2 * 8192))
-    c.execute(1, distribute % "'a', 'k', shard_count => 3, colocate_with => 'none'")
+    c.execute(1, distribute % "'a', 'k', shard_count => 3")
     c.execute(1, distribute % "'b', 'k', colocate_with => 'a'::regclass")
     c.execute(1, distribute % "$1, $2, NULL, $3", "c", "k", "a")
     equal(c.execute(2, LAYOUTS), [("3", "{2,3,4}")])

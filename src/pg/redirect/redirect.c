@@ -64,7 +64,7 @@ extern Replacement nodedb_export_snapshot;
 #define SINCE_0_2 "lo_open"
 #define SINCE_0_4 "pg_notify"
 #define SINCE_0_6 "pg_cancel_backend"
-#define SINCE_0_7 "shard_kind"
+#define SINCE_0_7 "shard_parent_name"
 
 typedef struct Redirection
 {

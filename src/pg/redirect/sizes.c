@@ -17,6 +17,7 @@
 #include "ddl/gather.h"
 #include "hooks.h"
 #include "placement.h"
+#include "scale/remote/probe.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/sizes.h"
 #include "session/read.h"
@@ -220,11 +221,6 @@ static int64 measure_relation(Oid relid, SizeQuestion question)
 	return bytes;
 }
 
-static bool is_remote_table(Oid relid)
-{
-	return nodedb_relid_is_distributed(relid) && replicas_group_is_remote(placement_group(relid));
-}
-
 static Datum answer_call(FunctionCallInfo fcinfo, SizeFunction function, ForkNumber fork)
 {
 	SizeQuestion question = {function, fork};
@@ -245,7 +241,7 @@ Datum sizes_relation_filepath(PG_FUNCTION_ARGS)
 {
 	if (nodedb_check_page_ranges && !rights_are_nodedbs())
 	{
-		if (is_remote_table(PG_GETARG_OID(0)))
+		if (probe_table_is_remote(PG_GETARG_OID(0)))
 			PG_RETURN_NULL();
 		tid_pages_reported(PG_GETARG_OID(0), 0);
 	}

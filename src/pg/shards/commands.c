@@ -9,6 +9,7 @@
 #include "as_table.h"
 
 #include "arrays/enum_key.h"
+#include "catalog_view.h"
 #include "shard_tree.h"
 
 #include "access/table.h"
@@ -17,6 +18,7 @@
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
+#include "commands/policy.h"
 #include "commands/tablecmds.h"
 #include "nodes/makefuncs.h"
 #include "utils/acl.h"
@@ -90,6 +92,15 @@ static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, O
 	return part;
 }
 
+static bool has_own_policies(Oid shard)
+{
+	Relation rel = table_open(shard, NoLock);
+	bool has_policies = relation_has_policies(rel);
+
+	table_close(rel, NoLock);
+	return has_policies;
+}
+
 static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd,
 						 LOCKMODE mode)
 {
@@ -100,15 +111,30 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 		foreach (cell, shards)
 			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
 	else if (cmd->subtype != AT_AddConstraint)
+	{
 		foreach (cell, shards)
-			shard_commands_alter(call, lfirst_oid(cell),
-								 with_index_of_shard(cmd, relid, lfirst_oid(cell)));
+			if (cmd->subtype != AT_DisableRowSecurity || !has_own_policies(lfirst_oid(cell)))
+				shard_commands_alter(call, lfirst_oid(cell),
+									 with_index_of_shard(cmd, relid, lfirst_oid(cell)));
+	}
 	else if (((Constraint *) cmd->def)->indexname != NULL)
 		shard_constraints_add_using_index(call, relid, cmd);
 	else
 		shard_constraints_add_exclusion(
 			call, relid, cmd, ((AlterTableStmt *) call->pstmt->utilityStmt)->relation->inh);
 	CommandCounterIncrement();
+}
+
+static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
+{
+	const AlterTableCmd *cmd = stmt->cmds != NIL ? linitial(stmt->cmds) : NULL;
+
+	if (cmd == NULL || cmd->subtype != AT_AttachPartition ||
+		((PartitionCmd *) cmd->def)->bound->strategy != PARTITION_STRATEGY_HASH)
+		return false;
+	run_instead(call, (Node *) stmt, call->context);
+	shard_dump_note_attached(RangeVarGetRelid(((PartitionCmd *) cmd->def)->name, NoLock, true));
+	return true;
 }
 
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
@@ -183,7 +209,8 @@ void shard_commands_utility(UtilityCall *call)
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
 		is_done = attach_index((AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterTableStmt))
-		is_done = alter_table(call, (AlterTableStmt *) stmt);
+		is_done = attach_hash_partition(call, (AlterTableStmt *) stmt) ||
+				  alter_table(call, (AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterObjectSchemaStmt))
 		is_done = move_to_schema(call, (AlterObjectSchemaStmt *) stmt);
 	else if (IsA(stmt, AlterEnumStmt))

@@ -6,12 +6,12 @@
  */
 #include "shards.h"
 
+#include "overloads.h"
 #include "session/session.h"
 #include "util/hash_partitions.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"
-#include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "partitioning/partbounds.h"
 #include "partitioning/partdesc.h"
@@ -53,26 +53,15 @@ static FunctionCallInfo make_create_call(FunctionCallInfo fcinfo)
 	return call;
 }
 
-/* A table with such a name takes precedence, as in earlier releases. */
-static bool names_no_table(const char *name)
-{
-	return (strcmp(name, "none") == 0 || strcmp(name, "default") == 0) &&
-		   !OidIsValid(RelnameGetRelid(name));
-}
-
-/* create_distributed_table(relation, column_name, shards, colocate_with, shard_count) */
+/* create_distributed_table(relation, column_name cstring, shard_count) */
 Datum nodedb_distribute_table(PG_FUNCTION_ARGS)
 {
 	FunctionCallInfo call = make_create_call(fcinfo);
-	const char *other = PG_ARGISNULL(3) ? NULL : polymorphic_text(fcinfo, 3);
 
-	if (!PG_ARGISNULL(2) && !PG_ARGISNULL(4))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("cannot use both shards and shard_count")));
-	call->args[2] = fcinfo->args[PG_ARGISNULL(2) ? 4 : 2];
-	if (other != NULL && !names_no_table(other))
-		call->args[3] =
-			(NullableDatum){.value = DirectFunctionCall1(regclassin, CStringGetDatum(other))};
+	shard_overloads_check_call(fcinfo);
+	if (!PG_ARGISNULL(1))
+		call->args[1].value = DirectFunctionCall1(namein, PG_GETARG_DATUM(1));
+	call->args[2] = fcinfo->args[2];
 	return nodedb_create_distributed_table(call);
 }
 

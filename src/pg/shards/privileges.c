@@ -6,8 +6,10 @@
  * Invariants, after sharding and after each command that changes the table's privileges:
  * 1. A role may read a shard if it may read the table. It gains no right to write there, which would
  *    bypass statement triggers and rules.
- * 2. A shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
- * 3. If the table has row security, so have its shards, without any policy.
+ * 2. A new shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
+ *    What its owner grants on it later stays, until a REVOKE on the table names that role.
+ * 3. If the table has row security, so have its new shards, without any policy. A shard without it,
+ *    such as one of release 0.6, gains no privileges.
  */
 #include "as_table.h"
 
@@ -35,43 +37,81 @@ static Acl *read_acl(Relation catalog, HeapTuple row, int column)
 	return is_null ? NULL : DatumGetAclPCopy(stored);
 }
 
-static Acl *derive_acl(Acl *of_table, Acl *of_shard, Oid owner)
+typedef struct Passing
 {
+	const GrantStmt *stmt; /* NULL for a new shard */
+	Oid owner;
+	bool may_gain;
+} Passing;
+
+static bool may_lose(const Passing *passing, const AclItem *item)
+{
+	ListCell *cell;
+
+	if (passing->stmt == NULL || passing->stmt->is_grant)
+		return passing->stmt == NULL;
+	foreach (cell, passing->stmt->grantees)
+	{
+		const RoleSpec *role = lfirst(cell);
+
+		if (item->ai_grantee ==
+			(role->roletype == ROLESPEC_PUBLIC ? ACL_ID_PUBLIC : get_rolespec_oid(role, false)))
+			return true;
+	}
+	return passing->stmt->behavior == DROP_CASCADE && item->ai_grantor != passing->owner;
+}
+
+static AclMode find_privileges(Acl *acl, const AclItem *item)
+{
+	for (int i = 0; i < ACL_NUM(acl); i++)
+		if (ACL_DAT(acl)[i].ai_grantee == item->ai_grantee &&
+			ACL_DAT(acl)[i].ai_grantor == item->ai_grantor)
+			return ACL_DAT(acl)[i].ai_privs;
+	return ACL_NO_RIGHTS;
+}
+
+static Acl *derive_acl(Acl *of_table, Acl *of_shard, const Passing *passing)
+{
+	Acl *both = aclconcat(of_table, of_shard);
 	Acl *result = make_empty_acl();
 
-	for (int i = 0; of_table != NULL && i < ACL_NUM(of_table); i++)
+	for (int i = 0; i < ACL_NUM(both); i++)
 	{
-		AclItem item = ACL_DAT(of_table)[i];
-		AclMode kept = ACL_SELECT | ACL_GRANT_OPTION_FOR(ACL_SELECT);
-		Acl *one = acldefault(OBJECT_TABLE, owner); /* has one item */
+		AclItem item = ACL_DAT(both)[i];
+		AclMode on_table = find_privileges(of_table, &item);
+		Acl *one = acldefault(OBJECT_TABLE, passing->owner); /* has one item */
 
-		for (int j = 0; of_shard != NULL && j < ACL_NUM(of_shard); j++)
-			if (ACL_DAT(of_shard)[j].ai_grantee == item.ai_grantee &&
-				ACL_DAT(of_shard)[j].ai_grantor == item.ai_grantor)
-				kept |= ACL_DAT(of_shard)[j].ai_privs;
-		if (item.ai_grantee != owner)
-			item.ai_privs &= kept;
+		item.ai_privs = find_privileges(of_shard, &item);
+		if (may_lose(passing, &item))
+			item.ai_privs &= on_table;
+		if (item.ai_grantee == passing->owner)
+			item.ai_privs |= on_table;
+		else if (passing->may_gain)
+			item.ai_privs |= on_table & (ACL_SELECT | ACL_GRANT_OPTION_FOR(ACL_SELECT));
 		ACL_DAT(one)[0] = item;
-		if (item.ai_privs != ACL_NO_RIGHTS)
+		if (item.ai_privs != ACL_NO_RIGHTS && find_privileges(result, &item) == ACL_NO_RIGHTS)
 			result = aclconcat(result, one);
 	}
-	return ACL_NUM(result) > 0 ? result : NULL;
+	return result;
 }
 
 /* For a column, the rows are in pg_attribute. Otherwise this unlocks the shard's in pg_class. */
-static void pass_acl(ObjectAddress shard, Oid owner, HeapTuple of_table, HeapTuple of_shard)
+static void pass_acl(ObjectAddress shard, const Passing *passing, HeapTuple of_table,
+					 HeapTuple of_shard)
 {
 	bool is_column = shard.objectSubId != 0;
 	Relation catalog =
 		table_open(is_column ? AttributeRelationId : RelationRelationId, RowExclusiveLock);
 	int column = is_column ? Anum_pg_attribute_attacl : Anum_pg_class_relacl;
 	Acl *old = read_acl(catalog, of_shard, column);
-	Acl *new = derive_acl(read_acl(catalog, of_table, column), old, owner);
+	Acl *table = read_acl(catalog, of_table, column);
+	Acl *initial = acldefault(is_column ? OBJECT_COLUMN : OBJECT_TABLE, passing->owner);
+	Acl *new = derive_acl(table != NULL ? table : initial, old != NULL ? old : initial, passing);
 
-	if (!aclequal(old, new))
+	if (!aclequal(old != NULL ? old : initial, new))
 	{
 		Datum value = PointerGetDatum(new);
-		bool is_null = new == NULL;
+		bool is_null = aclequal(new, initial);
 		Oid *old_roles;
 		Oid *new_roles;
 		int old_count = aclmembers(old, &old_roles);
@@ -80,8 +120,8 @@ static void pass_acl(ObjectAddress shard, Oid owner, HeapTuple of_table, HeapTup
 		CatalogTupleUpdate(catalog, &of_shard->t_self,
 						   heap_modify_tuple_by_cols(of_shard, RelationGetDescr(catalog), 1,
 													 &column, &value, &is_null));
-		updateAclDependencies(shard.classId, shard.objectId, shard.objectSubId, owner, old_count,
-							  old_roles, new_count, new_roles);
+		updateAclDependencies(shard.classId, shard.objectId, shard.objectSubId, passing->owner,
+							  old_count, old_roles, new_count, new_roles);
 		CommandCounterIncrement();
 	}
 	if (!is_column)
@@ -105,17 +145,20 @@ static void enable_row_security(Oid shard)
 	table_close(catalog, RowExclusiveLock);
 }
 
-static void pass_to_shard(HeapTuple table_row, Oid shard)
+static void pass_to_shard(HeapTuple table_row, Oid shard, const GrantStmt *stmt)
 {
 	const FormData_pg_class *table = (Form_pg_class) GETSTRUCT(table_row);
 	HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(shard));
 	ObjectAddress object = {RelationRelationId, shard, 0};
+	Passing passing = {stmt, table->relowner};
 
 	if (row == NULL || ((Form_pg_class) GETSTRUCT(row))->relowner != table->relowner)
 		return;
-	pass_acl(object, table->relowner, table_row,
+	passing.may_gain =
+		stmt == NULL || !table->relrowsecurity || ((Form_pg_class) GETSTRUCT(row))->relrowsecurity;
+	pass_acl(object, &passing, table_row,
 			 SearchSysCacheLockedCopy1(RELOID, ObjectIdGetDatum(shard)));
-	if (table->relrowsecurity)
+	if (table->relrowsecurity && stmt == NULL)
 		enable_row_security(shard);
 	for (AttrNumber number = 1; number <= table->relnatts; number++)
 	{
@@ -126,17 +169,23 @@ static void pass_to_shard(HeapTuple table_row, Oid shard)
 		row = SearchSysCacheCopyAttName(shard,
 										NameStr(((Form_pg_attribute) GETSTRUCT(column))->attname));
 		object.objectSubId = ((Form_pg_attribute) GETSTRUCT(row))->attnum;
-		pass_acl(object, table->relowner, column, row);
+		pass_acl(object, &passing, column, row);
 	}
 }
 
-void shard_privileges_pass_down(Oid relid)
+static void pass_to_shards(Oid relid, const GrantStmt *stmt)
 {
 	ListCell *cell;
 
 	if (shard_tree_is_sharded(relid) && shard_tree_is_supported())
 		foreach (cell, find_inheritance_children(relid, NoLock))
-			pass_to_shard(SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(relid)), lfirst_oid(cell));
+			pass_to_shard(SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(relid)), lfirst_oid(cell),
+						  stmt);
+}
+
+void shard_privileges_pass_down(Oid relid)
+{
+	pass_to_shards(relid, NULL);
 }
 
 /* ON ALL TABLES IN SCHEMA includes the shards by itself. */
@@ -148,7 +197,7 @@ void shard_privileges_follow_grant(const GrantStmt *stmt)
 		return;
 	CommandCounterIncrement();
 	foreach (cell, stmt->objects)
-		shard_privileges_pass_down(RangeVarGetRelid(lfirst(cell), NoLock, true));
+		pass_to_shards(RangeVarGetRelid(lfirst(cell), NoLock, true), stmt);
 }
 
 /* Otherwise pg_dump --enable-row-security would succeed without any rows. */

@@ -26,6 +26,8 @@
 #include "ddl/type_oids.h"
 #include "arrays/enum_key.h"
 #include "as_table.h"
+#include "hazards.h"
+#include "overloads.h"
 #include "partitioned.h"
 #include "shard_tree.h"
 #include "shards.h"
@@ -64,7 +66,6 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
-#include "catalog/pg_publication.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "catalog/toasting.h"
@@ -323,10 +324,19 @@ check_builds(void *arg)
 				 errhint("See nodedb.index_builds.")));
 }
 
+/* Shards keep their names when their table is renamed. Only replicated tables count, so that all nodes choose the same name. */
 static char *
 shard_name(Oid relid, int shard)
 {
-	return makeObjectName(get_rel_name(relid), psprintf("%d", shard), NULL);
+	for (int version = 1;; version++)
+	{
+		char	   *name = makeObjectName(get_rel_name(relid), version > 1 ? psprintf("v%d_%d", version, shard) : psprintf("%d", shard), NULL);
+		Oid			there = get_relname_relid(name, get_rel_namespace(relid));
+		Oid			parent = shard_tree_parent(there);
+
+		if (parent == relid || hash_partition_column(parent) < 0 || !nodedb_relid_is_distributed(there) || !shard_tree_is_supported())
+			return name;
+	}
 }
 
 /* But for those that the table has now. */
@@ -738,6 +748,8 @@ nodedb_shard_table(PG_FUNCTION_ARGS)
 Datum
 nodedb_shard_array(PG_FUNCTION_ARGS)
 {
+	if (!apply_active)
+		shard_overloads_check_call(fcinfo);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || PG_ARGISNULL(2))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table, key and groups must not be null")));
 	shard(PG_GETARG_TEXT_PP(0), text_to_cstring(PG_GETARG_TEXT_PP(1)), PG_GETARG_ARRAYTYPE_P(2), PG_NARGS() > 3 && !PG_ARGISNULL(3) ? PG_GETARG_INT32(3) : 0);
@@ -900,25 +912,6 @@ check_asked(ShardsAsked *asked)
 	asked->tables = partitioned_find_pending(p);
 }
 
-/* This is no error, because release 0.6 allows it. */
-static void
-check_publications(Oid relid)
-{
-	List	   *all = list_concat(GetRelationPublications(relid), GetSchemaPublications(get_rel_namespace(relid)));
-	ListCell   *lc;
-
-	foreach(lc, list_concat(all, GetAllTablesPublications()))
-	{
-		Publication *publication = GetPublication(lfirst_oid(lc));
-
-		if (!publication->pubviaroot)
-			ereport(WARNING,
-					(errmsg("publication \"%s\" will publish the changes of table \"%s\" under the names of its shards", publication->name, get_rel_name(relid)),
-					 errdetail("A subscriber that lacks those tables will stop."),
-					 errhint("To keep the table's name, set publish_via_partition_root with ALTER PUBLICATION.")));
-	}
-}
-
 static void
 ask_create(void *arg)
 {
@@ -948,7 +941,14 @@ ask_create(void *arg)
 	else
 		copy_groups(p, PG_GETARG_OID(3), !PG_ARGISNULL(2), PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
 	check_asked(arg);
-	check_publications(p->relid);
+}
+
+/* These are no errors, because release 0.6 allows them. */
+static void
+ask_create_and_warn(void *arg)
+{
+	ask_create(arg);
+	shard_hazards_report(&((ShardsAsked *) arg)->p, WARNING);
 }
 
 static void
@@ -977,6 +977,7 @@ ask_change(void *arg)
 	((ShardsAsked *) arg)->keeps_keys = true;
 	((ShardsAsked *) arg)->with_colocated = PG_NARGS() < 3 || PG_GETARG_BOOL(2);
 	check_asked(arg);
+	shard_hazards_report_publications(p->relid, WARNING);
 	((ShardsAsked *) arg)->tables = shard_tree_leaves(p->relid);
 }
 
@@ -985,14 +986,17 @@ nodedb_create_distributed_table(PG_FUNCTION_ARGS)
 {
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table and column must not be null")));
-	ddl_shards_ask(fcinfo, ask_create);
+	ddl_shards_ask(fcinfo, ask_create_and_warn);
 	PG_RETURN_VOID();
 }
 
 void
 ddl_shards_check_create(FunctionCallInfo fcinfo)
 {
-	ask_create(&(ShardsAsked) {.fcinfo = fcinfo});
+	ShardsAsked asked = {.fcinfo = fcinfo};
+
+	ask_create(&asked);
+	shard_hazards_report(&asked.p, ERROR);
 }
 
 Datum
@@ -1005,6 +1009,7 @@ nodedb_undistribute_table(PG_FUNCTION_ARGS)
 Datum
 nodedb_change_shard_count(PG_FUNCTION_ARGS)
 {
+	shard_overloads_check_call(fcinfo);
 	ddl_shards_ask(fcinfo, ask_change);
 	PG_RETURN_VOID();
 }

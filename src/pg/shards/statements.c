@@ -4,6 +4,8 @@
  */
 #include "as_table.h"
 
+#include "catalog_view.h"
+#include "overloads.h"
 #include "ddl/restore_local.h"
 #include "shard_tree.h"
 #include "util/process_mode.h"
@@ -11,6 +13,7 @@
 #include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_seclabel.h"
 #include "commands/copy.h"
 #include "commands/extension.h"
 #include "executor/executor.h"
@@ -40,7 +43,8 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 
 		if (table->rtekind == RTE_SUBQUERY)
 			(void) adapt_tables((Node *) table->subquery, reads_catalog);
-		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId)
+		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId ||
+				 table->relid == SecLabelRelationId)
 			*reads_catalog = true;
 		else if (table->relkind == RELKIND_PARTITIONED_TABLE && !table->inh && !is_insert_target)
 			table->inh = shard_tree_is_sharded(table->relid);
@@ -190,6 +194,8 @@ static void remove_only(UtilityCall *call, int position)
 
 	if (name->inh || !shard_tree_is_sharded(RangeVarGetRelid(name, NoLock, true)))
 		return;
+	if (restore_is_running() && shard_dump_has_attached(RangeVarGetRelid(name, NoLock, true)))
+		return;
 	while (end > 0 && scanner_isspace(call->source[end - 1]))
 		end--;
 	if (end < length || pg_strncasecmp(call->source + end - length, "ONLY", length) != 0 ||
@@ -224,9 +230,10 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 
 void shard_statements_utility(UtilityCall *call)
 {
-	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
+	Node *stmt = call->pstmt->utilityStmt;
+	CopyStmt *copy = (CopyStmt *) stmt;
 
-	if (drops_key_of_shard((AlterTableStmt *) call->pstmt->utilityStmt))
+	if (drops_key_of_shard((AlterTableStmt *) stmt))
 		return;
 	if (IsA(copy, CopyStmt) && !copy->is_from && copy->relation != NULL &&
 		shard_tree_is_sharded(RangeVarGetRelid(copy->relation, NoLock, true)))
@@ -237,10 +244,16 @@ void shard_statements_utility(UtilityCall *call)
 		copy->relation = NULL;
 		copy->attlist = NIL;
 	}
-	/* A dump adds each shard's constraints itself. */
-	if (call->context != PROCESS_UTILITY_SUBCOMMAND && !apply_active && !creating_extension &&
-		!restore_is_running())
+	if (IsA(stmt, LockStmt))
+		shard_dump_warn_of_shards((LockStmt *) stmt);
+	else if (IsA(stmt, GrantStmt))
+		shard_overloads_adapt_grant(call);
+	if (call->context != PROCESS_UTILITY_SUBCOMMAND && !apply_active && !creating_extension)
+	{
+		if (IsA(stmt, SecLabelStmt) && shard_dump_restore_label((SecLabelStmt *) stmt))
+			return;
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
+	}
 	utility_next(call);
 }

@@ -1,7 +1,7 @@
 /*
  * triggers.c: keeps a table's row triggers from doing something else once it is sharded.
  *
- * Invariants, unless nodedb.show_shards is on:
+ * Invariants, unless nodedb.shard_triggers is on:
  * 1. A trigger in a procedural language gets the name and OID of the table, not those of the shard.
  * 2. PostgreSQL moves a row by deleting and inserting it, and fires the triggers of those events
  *    instead of AFTER UPDATE. Between shards they are silenced, or else the move is refused.
@@ -116,7 +116,7 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 	Datum result;
 	Oid relid;
 
-	if (!CALLED_AS_TRIGGER(call->fcinfo) || !real->tg_trigger->tgisclone || nodedb_show_shards ||
+	if (!CALLED_AS_TRIGGER(call->fcinfo) || !real->tg_trigger->tgisclone || nodedb_shard_triggers ||
 		!shard_triggers_want_call(call->function))
 		return function_calls_continue(call);
 	relid = table_of_shard(RelationGetRelid(real->tg_relation));
@@ -227,7 +227,7 @@ static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
 					get_rel_name(table)),
 			 errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.", trigger),
-			 errhint("To accept that, set nodedb.show_shards to on.")));
+			 errhint("To accept that, set nodedb.shard_triggers to on.")));
 }
 
 static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
@@ -260,7 +260,7 @@ void shard_triggers_guard_moves(PlanState *state)
 {
 	ModifyTableState *modify = (ModifyTableState *) state;
 
-	if (!IsA(state, ModifyTableState) || nodedb_show_shards ||
+	if (!IsA(state, ModifyTableState) || nodedb_shard_triggers ||
 		(modify->operation != CMD_UPDATE && modify->operation != CMD_MERGE))
 		return;
 	for (int i = 0; i < modify->mt_nrels; i++)

@@ -13,6 +13,7 @@
 
 #include "placement.h"
 #include "util/catalog_scan.h"
+#include "util/hash_table.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -171,6 +172,8 @@ static void analyze_sample(Relation rel, const Columns *columns, const Sample *s
 List *statistics_list_inheritors(Oid parent)
 {
 	List *relids = list_make1_oid(parent);
+	HTAB *listed =
+		hash_table_create("nodedb inheritors", 32, sizeof(Oid), sizeof(Oid), CurrentMemoryContext);
 
 	for (int i = 0; i < list_length(relids); i++)
 	{
@@ -179,9 +182,17 @@ List *statistics_list_inheritors(Oid parent)
 		HeapTuple row;
 
 		while ((row = systable_getnext(scan)) != NULL)
-			relids = list_append_unique_oid(relids, ((Form_pg_inherits) GETSTRUCT(row))->inhrelid);
+		{
+			Oid child = ((Form_pg_inherits) GETSTRUCT(row))->inhrelid;
+			bool is_listed;
+
+			(void) hash_search(listed, &child, HASH_ENTER, &is_listed);
+			if (!is_listed)
+				relids = lappend_oid(relids, child);
+		}
 		catalog_scan_end(scan);
 	}
+	hash_destroy(listed);
 	return relids;
 }
 
