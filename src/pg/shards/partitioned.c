@@ -160,7 +160,20 @@ static bool warn_of_refusal(void *partition, const ErrorData *error)
 	return true;
 }
 
-static void shard_new_partition(Oid relid)
+/* ATTACH PARTITION holds locks that keep the writers of all partitions out. */
+static bool warn_if_large(Oid relid)
+{
+	if (!shard_request_is_large(relid))
+		return false;
+	ereport(WARNING, (errmsg("the new partition is not sharded: table \"%s\" is too large",
+							 get_rel_name(relid)),
+					  errdetail("Copying its rows now would block writes to all partitions."),
+					  errhint("To shard it online, call nodedb.create_distributed_table() for the "
+							  "partitioned table again.")));
+	return true;
+}
+
+static void shard_new_partition(Oid relid, bool is_attached)
 {
 	Sharding layout = {0};
 	Oid root = shard_tree_parent(relid);
@@ -174,7 +187,7 @@ static void shard_new_partition(Oid relid)
 	foreach (cell, OidIsValid(root) ? shard_tree_leaves(relid) : NIL)
 	{
 		layout.relid = lfirst_oid(cell);
-		if (!shard_tree_is_sharded(layout.relid) &&
+		if (!shard_tree_is_sharded(layout.relid) && !(is_attached && warn_if_large(layout.relid)) &&
 			subtransaction_try(check_partition, warn_of_refusal, &layout))
 			ddl_shards_issue(&layout);
 	}
@@ -203,6 +216,7 @@ static RangeVar *find_new_partition(Node *stmt)
 
 void partitioned_utility(UtilityCall *call)
 {
+	bool is_attached = IsA(call->pstmt->utilityStmt, AlterTableStmt);
 	RangeVar *name = NULL;
 
 	/* A dump describes its shards itself, and its later commands rely on that. */
@@ -213,5 +227,5 @@ void partitioned_utility(UtilityCall *call)
 	if (name == NULL)
 		return;
 	CommandCounterIncrement();
-	shard_new_partition(RangeVarGetRelid(name, NoLock, true));
+	shard_new_partition(RangeVarGetRelid(name, NoLock, true), is_attached);
 }

@@ -22,4 +22,7 @@ extern void partitioned_finish(const Sharding *root);
 
 extern UtilityHook partitioned_utility;
 
+/* From request.c: whether copying the table under a lock would take too long. */
+extern bool shard_request_is_large(Oid relid);
+
 #endif

@@ -118,6 +118,11 @@ static bool is_large(Oid relid)
 	return room <= 0;
 }
 
+bool shard_request_is_large(Oid relid)
+{
+	return is_large(relid);
+}
+
 /* ---- the layout ---- */
 
 static bool must_gather(const Sharding *wanted)
