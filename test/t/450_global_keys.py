@@ -28,6 +28,7 @@ def duplicates_are_refused(c):
 @test
 def foreign_keys_refer_to_any_shard(c):
     global_keys.compare(c, HERE, global_keys.FOREIGN_KEYS)
+    global_keys.compare(c, HERE, global_keys.SUCCESSORS)
 
 
 @test
@@ -96,6 +97,11 @@ def concurrent_upserts_neither_fail_nor_get_lost(c):
 @test
 def migrations_add_and_rebuild_keys(c):
     global_keys.compare(c, HERE, global_keys.MIGRATIONS)
+
+
+@test
+def a_concurrent_build_blocks_no_writer(c):
+    global_keys.check_concurrent_build(c, HERE, 1)
 
 
 def check_requests(c, shards):

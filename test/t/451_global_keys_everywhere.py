@@ -5,7 +5,7 @@ They also survive resharding and a dump, and leave_cluster() leaves none that no
 """
 import subprocess
 
-from harness import equal, fails, fixture, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, poll, setup, test
 from postgres import BIN
 import global_keys
 
@@ -20,7 +20,7 @@ def tables(c):
 @test
 def statements_behave_as_on_one_server(c):
     for script in (global_keys.CHANGES, global_keys.FOREIGN_KEYS, global_keys.UPSERTS,
-                   global_keys.LOOKUPS, global_keys.MIGRATIONS):
+                   global_keys.LOOKUPS, global_keys.SUCCESSORS, global_keys.MIGRATIONS):
         global_keys.compare(c, 2, script)
 
 
@@ -28,6 +28,19 @@ def statements_behave_as_on_one_server(c):
 def sessions_of_one_node_exclude_each_other(c):
     global_keys.check_waits(c, 2, 2)
     global_keys.check_lost_locks(c, 2, 2)
+
+
+@long_test
+def a_concurrent_build_blocks_no_writer(c):
+    global_keys.check_concurrent_build(c, 2, 1)
+
+
+@test
+def resharding_does_not_excuse_a_deferred_duplicate(c):
+    c.execute(1, global_keys.RESET)
+    fails(("23505", "55006"), c.execute, 1, """BEGIN; SET CONSTRAINTS ALL DEFERRED;
+        INSERT INTO seat VALUES (1, 1), (1, 2); SELECT nodedb.change_shard_count('seat', 8);
+        COMMIT""")
 
 
 def check_enforced(c, node, table="bill"):
@@ -87,6 +100,14 @@ def a_key_may_be_retyped_and_belong_to_time_partitions(c):
                       " DO UPDATE SET id = 1 RETURNING t"), "1")
         check_enforced(c, 2, "log")
         fails("23503", s.execute, "DELETE FROM log WHERE id = 1 AND day = 9")
+        # Sharding a large table during ATTACH would block the writers of all partitions.
+        s.execute("""SET nodedb.shard_online_size = '8kB'; CREATE TABLE big (LIKE log);
+            INSERT INTO big SELECT i, i, 19 FROM generate_series(1, 500) i""")
+        s.execute("ALTER TABLE log ATTACH PARTITION big FOR VALUES FROM (19) TO (29)")
+        equal(s.value("SELECT count(DISTINCT tableoid) FROM big"), "1")
+        s.execute("SELECT nodedb.create_distributed_table('log', 't', 2)")
+        equal(s.value("SELECT count(DISTINCT tableoid) FROM big"), "2")
+        fails("23505", s.execute, "INSERT INTO log VALUES (1, 3, 19)")
         s.execute("DROP TABLE log, remark")
 
 

@@ -5,11 +5,12 @@ They do so while the tables are sharded and resharded, and while nodes fail and 
 HISTORY_SEED and HISTORY_SECONDS set the seed and the length of the run.
 """
 from concurrent.futures import ThreadPoolExecutor
+import contextlib
 import os
 import random
 import sys
 
-from harness import equal, long_test, main, poll, setup, test
+from harness import Error, equal, long_test, main, poll, setup, test
 import replicas
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "../history"))
@@ -81,6 +82,46 @@ def while_nodes_fail_without_a_replication_factor(c):
     races = prepare(c)
     replicas.set_factor(c, None)
     run_with_faults(c, races)
+
+
+@long_test
+def a_key_is_built_while_clients_add_duplicates_and_a_node_fails(c):
+    def churn(node):
+        """Tries to add duplicates, and moves rows between shards."""
+        with c.connect(node) as s:
+            while not build.done():
+                for sql in (f"INSERT INTO ticket VALUES (-{node}, random() * 9, 1 + random() * 2)",
+                            f"DELETE FROM ticket WHERE id = -{node}",
+                            f"UPDATE ticket SET t = t + 1 WHERE id = {node * 10}"):
+                    with contextlib.suppress(Error):
+                        s.execute(sql)
+
+    def create():
+        with c.connect(4) as s:
+            s.execute("SET nodedb.stop_at = 'key-validating'")
+            s.execute("CREATE UNIQUE INDEX CONCURRENTLY single ON ticket (n)")
+
+    replicas.set_factor(c, 3)
+    prepare(c)
+    c.execute(1, "CREATE TABLE ticket AS SELECT i AS id, i AS t, i AS n"
+              " FROM generate_series(3, 999) i")
+    c.execute(1, "SELECT nodedb.create_distributed_table('ticket', 't', 6)")
+    with ThreadPoolExecutor() as pool:
+        build = pool.submit(create)
+        poll("the validation", lambda: c.execute(4, "TABLE nodedb.stop_events"))
+        clients = [pool.submit(churn, node) for node in (1, 3, 4)]
+        c.kill(2)
+        poll("moves", lambda: c.execute(1, "SELECT 1 FROM ticket WHERE t > id + 10"))
+        poll("the build", lambda: c.execute(
+            4, "SELECT nodedb.continue_from('key-validating')") and build.done())
+        for task in (build, *clients):
+            task.result()
+    c.start(2)
+    c.wait_ready()
+    for node in c:
+        equal(c.execute(node, "SELECT n FROM ticket GROUP BY n HAVING count(*) > 1"), [])
+        equal(c.value(node, """SELECT count(*) FROM pg_partition_tree('single'), pg_index
+            WHERE indexrelid = relid AND indisunique AND indisvalid"""), "7")
 
 
 main()

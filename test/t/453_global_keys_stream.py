@@ -28,4 +28,19 @@ def a_value_changes_groups_only_between_transactions(c):
           ["INSERT", "DELETE", "INSERT", "DELETE", "INSERT"])
 
 
+@test
+def no_stream_shows_a_value_in_two_rows(c):
+    """Whichever shard is updated first, one of the two shifts would add a value too early."""
+    with c.connect(1) as s:
+        s.execute("CREATE TABLE queue (place int, t int);"
+                  "CREATE UNIQUE INDEX ON queue (abs(place))")
+        s.execute("SELECT nodedb.create_distributed_table('queue', 't', 4)")
+        s.execute("INSERT INTO queue VALUES (1, 1), (2, 2)")
+        for step in (1, -1):
+            fails(("23505", "0A000"), s.execute, f"UPDATE queue SET place = place + {step}")
+        s.execute("INSERT INTO queue SELECT i, i FROM generate_series(3, 500) i;"
+                  "UPDATE queue SET place = -place")
+        s.execute("DROP TABLE queue")
+
+
 main()

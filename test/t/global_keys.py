@@ -2,7 +2,7 @@
 
 Each script also runs on plain tables in a node-local database, which supplies the expected results.
 """
-from harness import Error, equal, fails
+from harness import Error, equal, fails, poll
 from lock_sessions import Sessions
 import untidy
 
@@ -46,6 +46,9 @@ CHANGES = """
     COMMIT;
     INSERT INTO seat VALUES (1, 1), (2, 2), (3, 3);
     UPDATE seat SET id = id + 1;
+    WITH d AS (DELETE FROM seat WHERE id = 4) INSERT INTO seat VALUES (4, 2);
+    BEGIN; WITH d AS (DELETE FROM seat WHERE id = 9) INSERT INTO seat VALUES (4, 1);
+    ROLLBACK;
     BEGIN; INSERT INTO seat VALUES (2, 2);
     ROLLBACK; BEGIN; SET CONSTRAINTS once DEFERRED; INSERT INTO seat VALUES (2, 2);
     SELECT t FROM seat WHERE id = 2 ORDER BY t;
@@ -64,6 +67,30 @@ FOREIGN_KEYS = """
     DELETE FROM bill WHERE id = 2;
     BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO line VALUES (7, 2, 33); COMMIT;
     BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO line VALUES (8, 2, 33); COMMIT"""
+
+# A referenced value passes to a row of another shard.
+SUCCESSORS = """
+    INSERT INTO line VALUES (1, 1, 1), (2, 1, 2), (3, 3, 3);
+    DO 'BEGIN UPDATE bill SET id = 3 - id WHERE id < 3; EXCEPTION WHEN unique_violation THEN END';
+    TABLE line ORDER BY id;
+    DO 'BEGIN UPDATE bill SET id = 4 - id WHERE id < 4; EXCEPTION WHEN unique_violation THEN END';
+    TABLE line ORDER BY id;
+    BEGIN; UPDATE bill SET id = id + 10; UPDATE bill SET id = 17 - id; UPDATE bill SET t = t + 1;
+    UPDATE bill SET t = t - 1, id = id + 20; COMMIT;
+    CREATE TABLE memo (code text REFERENCES bill (code) INITIALLY DEFERRED);
+    INSERT INTO memo VALUES ('c1'), ('c2'), ('c3');
+    BEGIN; DELETE FROM bill WHERE code = 'c1'; INSERT INTO bill VALUES (1, 2, 0, 'c1'); COMMIT;
+    BEGIN ISOLATION LEVEL REPEATABLE READ; UPDATE bill SET code = NULL WHERE code = 'c2';
+    INSERT INTO bill VALUES (2, 3, 0, 'c2'); COMMIT;
+    BEGIN ISOLATION LEVEL SERIALIZABLE; DELETE FROM bill WHERE code = 'c3';
+    INSERT INTO bill VALUES (3, 1, 0, 'c3'); COMMIT;
+    BEGIN; DELETE FROM bill WHERE id = 1; SAVEPOINT s; INSERT INTO bill VALUES (1, 3, 0, 'c1');
+    ROLLBACK TO s; COMMIT;
+    BEGIN; DELETE FROM bill WHERE id = 1; INSERT INTO bill VALUES (1, 3, 0, 'c1');
+    DELETE FROM bill WHERE id = 1; COMMIT;
+    BEGIN; SET CONSTRAINTS ALL IMMEDIATE; WITH d AS (DELETE FROM bill WHERE id = 1 RETURNING *)
+        INSERT INTO bill SELECT id, 1, n, code FROM d; COMMIT;
+    DROP TABLE memo"""
 
 UPSERTS = """
     INSERT INTO bill SELECT i, i + 1, i FROM generate_series(1, 8) i ON CONFLICT (id)
@@ -114,6 +141,15 @@ MIGRATIONS = """
     DROP INDEX IF EXISTS single;
     CREATE UNIQUE INDEX CONCURRENTLY single ON line ((bill + 1)) WHERE id > 1;
     INSERT INTO line VALUES (3, 3, 1);
+    CREATE FUNCTION fold(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
+    CREATE UNIQUE INDEX CONCURRENTLY folded ON line (fold(id), bill) NULLS NOT DISTINCT;
+    CREATE OR REPLACE FUNCTION fold(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+        AS 'BEGIN RETURN $1 / 9; END';
+    REINDEX INDEX folded;
+    UPDATE line SET id = 20 WHERE id = 2;
+    REINDEX TABLE line;
+    INSERT INTO line VALUES (0, 3, 1);
+    DROP FUNCTION fold CASCADE;
     ALTER TABLE line ADD token int UNIQUE DEFAULT 1;
     ALTER TABLE line ALTER id TYPE bigint USING 7;
     DROP INDEX single; ALTER TABLE line DROP CONSTRAINT line_pkey;
@@ -176,6 +212,71 @@ def check_waits(c, first_node, second_node):
         second.wait_for(first, "INSERT INTO bill VALUES (60, 2)")
         first.connection.send("INSERT INTO bill VALUES (61, 1)")
         equal(sorted((first.outcome(), second.outcome())), ["40P01", "ok"])
+
+
+def check_concurrent_build(c, origin, other):
+    """Writers continue while a new key is validated, and it already rejects their duplicates."""
+    def run_until(event):
+        poll(event, lambda: c.execute(
+            origin, "SELECT 1 FROM nodedb.stop_events WHERE event = $1", event))
+
+    def resume(event):
+        c.execute(origin, "SELECT nodedb.continue_from($1)", event)
+
+    def start(event):
+        builder.run(f"SET nodedb.stop_at = '{event}'")
+        builder.connection.send("CREATE UNIQUE INDEX CONCURRENTLY single ON bill (n)")
+        run_until(event)
+
+    def check_indexes(expected):
+        for node in c:
+            equal(c.value(node, """SELECT (count(*), sum((indisunique AND indisvalid)::int))
+                FROM pg_index WHERE pg_get_indexdef(indexrelid) ~ 'bill.*[(]n[)]'"""), expected)
+
+    c.execute(other, RESET + "; UPDATE bill SET n = id")
+    with Sessions(c) as sessions:
+        builder, writer = sessions.on(origin), sessions.on(other)
+        for tenant in (1, 2):
+            start("index-looked")
+            writer.run(f"INSERT INTO bill VALUES (10, {tenant}, 1)")
+            resume("index-looked")
+            equal(builder.outcome(), "23505")
+            check_indexes("(0,)")
+            writer.run("DELETE FROM bill WHERE id = 10")
+
+        start("key-validating")
+        c.execute(origin, "SELECT pg_cancel_backend($1)", builder.pid)
+        equal(builder.outcome(), "57014")
+        check_indexes("(0,)")
+
+        start("key-validating")
+        c.execute(origin, "SELECT pg_terminate_backend($1, 30000)", builder.pid)
+        writer.run("CREATE UNIQUE INDEX IF NOT EXISTS single ON bill (n)")
+        check_indexes("(5,0)")
+        fails("55000", writer.run, "REINDEX INDEX CONCURRENTLY single")
+        writer.run("DROP INDEX CONCURRENTLY single")
+
+        builder = sessions.on(origin)
+        start("key-validating")
+        rival = sessions.on(origin, "SET nodedb.debug_skip_locks = 100")
+        for tenant in (1, 2, 3):
+            for session in (writer, rival):
+                for rows in (f"VALUES (10, {tenant}, 1)", f"VALUES (10, {tenant}, 9), (11, 2, 9)",
+                             f"SELECT 10 + i, {tenant}, 1 - i FROM generate_series(0, 20) i"):
+                    fails("23505", session.run, "INSERT INTO bill " + rows)
+                session.run(f"INSERT INTO bill VALUES (10, {tenant}, 1) ON CONFLICT DO NOTHING")
+                fails("23505", session.run, f"UPDATE bill SET n = 6 WHERE id = {tenant}")
+            rival.run(f"BEGIN; INSERT INTO bill VALUES (10, {tenant}, 2{tenant})")
+            writer.run(f"INSERT INTO bill VALUES (2{tenant}, 1, 2{tenant})")
+            fails(("40001", "23505"), rival.run, "COMMIT")
+        writer.run("UPDATE bill SET t = 2")
+        resume("key-validating")
+        equal(builder.outcome(), "ok")
+        check_indexes("(5,5)")
+        writer.run("ALTER TABLE bill ADD UNIQUE USING INDEX single")
+        for tenant in (1, 2):
+            fails("23505", writer.run, f"INSERT INTO bill VALUES (10, {tenant}, 1)")
+        writer.run("ALTER TABLE bill DROP CONSTRAINT single")
 
 
 def check_lost_locks(c, first_node, second_node):

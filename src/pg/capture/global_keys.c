@@ -149,7 +149,7 @@ static bool is_global(Relation table, Relation index)
 		if (!found)
 			return true;
 	}
-	return false;
+	return !index->rd_index->indisready; /* no shard enforces a pending key */
 }
 
 static TupleDesc describe_columns(Relation table, Relation index)
@@ -179,6 +179,7 @@ static GlobalKey *describe_key(Cache *cache, Relation table, Relation index)
 	key->table = RelationGetRelid(table);
 	key->index = RelationGetRelid(index);
 	key->is_valid = index->rd_index->indisvalid;
+	key->is_pending = !index->rd_index->indisready;
 	key->is_deferrable = !index->rd_index->indimmediate;
 	key->shard_count = shards->nparts;
 	key->shards = palloc(shards->nparts * sizeof(Oid));

@@ -20,12 +20,14 @@ typedef struct GlobalKey
 	uint64 table_hash;
 	bool is_outdated;
 	bool is_valid;
+	bool is_pending; /* the indexes of the shards are not unique yet (ddl/global_index_pending.c) */
 	bool is_deferrable;
 	TupleDesc columns;
 	int shard_count;
 	Oid *shards;					/* in the order of the table's PartitionDesc */
 	Oid *shard_indexes;				/* InvalidOid where no index has been attached yet */
 	const struct RowFormat *format; /* set by scale/keys, in the memory of this structure */
+	bytea **shard_names;			/* likewise */
 } GlobalKey;
 
 /* One shard's part of a global key. */

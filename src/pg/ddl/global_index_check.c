@@ -6,7 +6,7 @@
  *
  * Invariants:
  * 1. A key is validated when it becomes valid, and when its table gets another partition. Those
- *    commands keep writers out of all shards.
+ *    commands keep writers out of all shards, unless the key is pending (global_index_pending.c).
  * 2. Sharding validates nothing, because the key has held until then.
  * 3. All partitions of a table with a global key are replicated tables.
  */
@@ -14,19 +14,27 @@
 
 #include "ddl_internal.h"
 #include "locked_rows.h"
+#include "sharded.h"
 
 #include "capture/global_keys.h"
+#include "session/read.h"
+#include "state/replica/replicas.h"
+#include "stop_event.h"
 #include "util/rights.h"
 
 #include "access/genam.h"
 #include "access/table.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
+#include "catalog/pg_inherits.h"
 #include "commands/progress.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
 
 typedef struct Validation
@@ -58,19 +66,21 @@ static void add_row(TupleTableSlot *row, void *arg)
 	tuplesort_putindextuplevalues(v->sort, v->index, &tid, values, nulls);
 }
 
-static void add_shard(Validation *v, Oid relid, Oid index_oid)
+static void add_shard(Validation *v, Oid relid, Snapshot snapshot)
 {
 	Relation shard = table_open(relid, AccessShareLock);
-	Relation index = index_open(index_oid, AccessShareLock);
+	Relation index =
+		index_open(index_get_partition(shard, RelationGetRelid(v->index)), AccessShareLock);
 
 	v->shard_index = BuildIndexInfo(index);
 	v->predicate = ExecPrepareQual(v->shard_index->ii_Predicate, v->estate);
-	locked_rows_read(shard, add_row, v);
+	locked_rows_read_under(shard, snapshot != NULL ? snapshot : GetLatestSnapshot(), add_row, v);
 	index_close(index, NoLock);
 	table_close(shard, NoLock);
 }
 
-static void validate_key(const GlobalKey *key)
+/* Without a snapshot, the caller keeps writers out. */
+static void validate_key(const GlobalKey *key, Snapshot snapshot)
 {
 	Relation table = table_open(key->table, AccessShareLock);
 	Validation v = {index_open(key->index, AccessShareLock), NULL, CreateExecutorState()};
@@ -84,7 +94,9 @@ static void validate_key(const GlobalKey *key)
 									maintenance_work_mem, NULL, TUPLESORT_NONE);
 	for (int i = 0; i < key->shard_count; i++)
 	{
-		add_shard(&v, key->shards[i], key->shard_indexes[i]);
+		add_shard(&v, key->shards[i], snapshot);
+		if (i == 0)
+			STOP_EVENT("key-validating");
 		pgstat_progress_update_param(PROGRESS_CREATEIDX_PARTITIONS_DONE, i + 1);
 	}
 	tuplesort_performsort(v.sort);
@@ -97,6 +109,56 @@ static void validate_key(const GlobalKey *key)
 	FreeExecutorState(v.estate);
 	index_close(v.index, NoLock);
 	table_close(table, NoLock);
+}
+
+void global_index_validate_unlocked(Oid index)
+{
+	Oid table = IndexGetRelation(index, true);
+	uint64 replica_changes = replicas_change_count();
+	const GlobalKey *key;
+
+	if (!OidIsValid(table))
+		return;
+	/* A rewrite after the snapshot would hide the rows. */
+	LockRelationOid(table, AccessShareLock);
+	(void) find_inheritance_children(table, AccessShareLock);
+	/* With a snapshot for each shard, a row that changes shards could be seen twice. */
+	XactIsoLevel = XACT_REPEATABLE_READ;
+	read_take_first_snapshot();
+	key = global_keys_find(index);
+	if (key == NULL)
+		return;
+	PushActiveSnapshot(GetTransactionSnapshot());
+	validate_key(key, GetActiveSnapshot());
+	PopActiveSnapshot();
+	for (int i = 0; i < key->shard_count; i++)
+		if (replicas_changed_at(writeset_group(key->shards[i])) > replica_changes)
+			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+							errmsg("could not validate index \"%s\" while its shards were moved",
+								   get_rel_name(index)),
+							errhint("Run the command again.")));
+}
+
+void global_index_validate_locked(Oid index)
+{
+	const GlobalKey *key;
+
+	sharded_lock_politely(IndexGetRelation(index, false), ShareLock);
+	key = global_keys_find(index);
+	if (key != NULL)
+		validate_key(key, NULL);
+}
+
+void global_index_refuse_pending(Oid index)
+{
+	const GlobalKey *key =
+		get_rel_relkind(index) == RELKIND_PARTITIONED_INDEX ? global_keys_find(index) : NULL;
+
+	if (key != NULL && key->is_pending)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot make index \"%s\" valid", get_rel_name(index)),
+						errdetail("CREATE UNIQUE INDEX CONCURRENTLY has not finished it."),
+						errhint("If that command has ended, drop the index and create it again.")));
 }
 
 static void check_partitions(const GlobalKey *key)
@@ -150,8 +212,11 @@ void global_index_validate(const DdlCommand *c)
 
 			check_partitions(key);
 			global_keys_check_index(key->index);
-			if (key->is_valid && key->shard_count > 1 && !IsA(c->stmt, CallStmt) &&
+			if (key->is_valid) /* ALTER INDEX ATTACH PARTITION can have done that */
+				global_index_refuse_pending(key->index);
+			if ((key->is_valid || key->is_pending) && key->shard_count > 1 &&
+				!IsA(c->stmt, CallStmt) &&
 				(list_member_oid(affected, key->index) || list_member_oid(affected, key->table)))
-				validate_key(key);
+				validate_key(key, NULL);
 		}
 }

@@ -165,7 +165,8 @@ run_with_constants(void *arg)
 {
 	CallWithOids *with = arg;
 
-	if (OidIsValid(with->command->adopted) && IsA(with->command->stmt, IndexStmt) && !builds_on_shards)
+	if (OidIsValid(with->command->adopted) && IsA(with->command->stmt, IndexStmt) &&
+		(!builds_on_shards || get_rel_relkind(with->command->adopted) == RELKIND_PARTITIONED_INDEX))
 		results_run_adoption(with->command, run_callback, with->call);
 	else
 		results_run(with->command, with->call->pstmt->utilityStmt, with->command->constants, run_callback, with->call);

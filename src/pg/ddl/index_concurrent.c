@@ -15,6 +15,7 @@
  * A unique one is built as one that is not, and becomes unique in 3: index_unique.c has the argument.
  *
  * A sharded table gets one such index for each shard. Step 3 adopts all of them in one transaction, and then creates the table's own index, which attaches them.
+ * A global key becomes unique only afterwards (global_index_pending.c).
  *
  * A node builds nothing for a remote table, because its sessions would use the index before the replicas have it. It creates its empty index in step 3.
  *
@@ -42,6 +43,7 @@
 
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "global_index.h"
 #include "index_definition.h"
 #include "index_digest.h"
 #include "index_references.h"
@@ -146,6 +148,7 @@ typedef struct Build
 	/* of the session */
 	Oid relid; /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
+	PendingKey key; /* its table is InvalidOid unless this is a global key */
 	Naming naming;
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
 	char *definition;			 /* of a part, once it is adopted */
@@ -748,16 +751,6 @@ static const char *method_and_columns(const char *definition)
 	return definition;
 }
 
-/* Writers lock the parent before any shard, so none of them can hold a shard and wait for another. */
-static void lock_politely(Oid table)
-{
-	ListCell *lc;
-
-	session_before_utility();
-	foreach (lc, lcons_oid(table, sharded_shards(table)))
-		(void) table_locks_acquire(lfirst_oid(lc), ShareLock, TABLE_LOCK_POLITE);
-}
-
 static bool is_renamed(const Build *b)
 {
 	return OidIsValid(b->relid) && get_rel_name(b->relid) != NULL && table_here(b) != b->relid;
@@ -782,7 +775,7 @@ static void adopt(Build *b)
 	refuse_if_renamed(b);
 	table = table_here(b);
 	if (OidIsValid(table) && (b->sharded || is_remote(table)))
-		lock_politely(table);
+		sharded_lock_politely(table, ShareLock);
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();
@@ -791,7 +784,12 @@ static void adopt(Build *b)
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
 	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
-	if (b->sharded)
+	if (OidIsValid(b->key.table))
+	{
+		b->key.columns = method_and_columns(((Build *) linitial(b->parts))->replayed);
+		global_index_create_pending(&b->key, b->name);
+	}
+	else if (b->sharded)
 		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "",
 						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
 						 method_and_columns(((Build *) linitial(b->parts))->replayed)));
@@ -867,11 +865,14 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 	}
 	if (b->unique && !cluster_runs_0_7())
 		sharded_check_unique_index(relid, analyzed);
+	if (b->unique && sharded_missing_column(relid, analyzed) != NULL)
+		b->key.table = relid;
 	foreach (lc, sharded_shards(relid))
 	{
 		Build *part = palloc(sizeof(Build));
 
 		*part = *b;
+		part->unique = b->unique && !OidIsValid(b->key.table);
 		part->table = get_rel_name(lfirst_oid(lc));
 		part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), "idx");
 		/* Truncation can make the names of two shards' indexes equal. */
@@ -1010,6 +1011,8 @@ static bool run_build(Build *b)
 		wait_headway(&b->headway, nodedb_commit_timeout);
 		wait_until_dropped(b);
 	}
+	if (!must_restart && OidIsValid(b->key.table))
+		global_index_finish_pending(&b->key, b->name);
 	StartTransactionCommand(); /* as PostgreSQL's own command leaves it, without a snapshot */
 	return !must_restart;
 }
@@ -1141,7 +1144,9 @@ void ddl_drop_unfinished(IndexStmt *stmt)
 
 	if (!HeapTupleIsValid(tuple))
 		return;
-	unfinished = !((Form_pg_index) GETSTRUCT(tuple))->indisvalid &&
+	/* A partitioned index has no builder, and is invalid at the origin too. */
+	unfinished = get_rel_relkind(index) == RELKIND_INDEX &&
+				 !((Form_pg_index) GETSTRUCT(tuple))->indisvalid &&
 				 ((Form_pg_index) GETSTRUCT(tuple))->indrelid == table;
 	ReleaseSysCache(tuple);
 	if (!unfinished)

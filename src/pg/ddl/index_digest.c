@@ -461,7 +461,8 @@ void index_digest_record(const DdlCommand *c)
 	List *digests = NIL;
 	ListCell *cell;
 
-	if (!results_contain(c->results, RESULT_USER_CODE))
+	if (!results_contain(c->results, RESULT_USER_CODE) ||
+		get_rel_relkind(c->adopted) == RELKIND_PARTITIONED_INDEX)
 		return;
 	foreach (cell, OidIsValid(c->adopted) ? list_make1_oid(c->adopted) : current_builds())
 	{

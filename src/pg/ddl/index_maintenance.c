@@ -21,11 +21,14 @@
 
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "global_index.h"
 #include "index_concurrent.h"
 #include "index_outdated.h"
 #include "index_unshared.h"
 
+#include "capture/global_keys.h"
 #include "hooks.h"
+#include "shard_tree.h"
 #include "state/member/cluster_version.h"
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
@@ -75,8 +78,7 @@ static void run_schema_change(const char *text)
 	MemoryContextDelete(context);
 }
 
-/* PostgreSQL expects the snapshot of the portal when it begins the command. */
-void index_maintenance_commit(void)
+static void restart_transaction(void)
 {
 	MemoryContext caller = CurrentMemoryContext;
 
@@ -85,6 +87,12 @@ void index_maintenance_commit(void)
 	CommitTransactionCommand();
 	StartTransactionCommand();
 	MemoryContextSwitchTo(caller);
+}
+
+/* PostgreSQL expects the snapshot of the portal when it begins the command. */
+void index_maintenance_commit(void)
+{
+	restart_transaction();
 	EnsurePortalSnapshotExists();
 }
 
@@ -225,6 +233,33 @@ static bool needs_comparison(Oid oid)
 	return result;
 }
 
+/* New keys can be equal in two shards, which the rebuild of neither would notice. */
+static void check_global_keys(const ReindexStmt *stmt, const List *indexes, bool may_commit)
+{
+	List *checked = NIL;
+	const ListCell *cell;
+
+	foreach (cell, indexes)
+	{
+		Oid parent = shard_tree_parent(lfirst_oid(cell));
+		Oid role = find_rebuilder(stmt, lfirst_oid(cell));
+
+		if (!OidIsValid(parent) || list_member_oid(checked, parent) || !OidIsValid(role) ||
+			!object_ownercheck(RelationRelationId, parent, role) ||
+			global_keys_find(parent) == NULL || !get_index_isvalid(parent))
+			continue;
+		checked = lappend_oid(checked, parent);
+		if (may_commit)
+		{
+			restart_transaction();
+			global_index_validate_unlocked(parent);
+			index_maintenance_commit();
+		}
+		else
+			global_index_validate_locked(parent);
+	}
+}
+
 static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 {
 	bool concurrently = index_maintenance_is_concurrent(stmt);
@@ -240,6 +275,8 @@ static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 		index_unshared_refuse(named);
 	if (needs_comparison(only))
 		indexes = list_append_unique_oid(indexes, only);
+	global_index_refuse_pending(named);
+	check_global_keys(stmt, indexes, may_commit);
 	foreach (cell, indexes)
 	{
 		Oid index = lfirst_oid(cell);

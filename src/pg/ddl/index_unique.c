@@ -32,6 +32,7 @@
 #include "branches.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "global_index.h"
 #include "index_definition.h"
 
 #include "state/applier/index_aside.h"
@@ -281,6 +282,13 @@ ddl_unique_begin(void)
 		begin_remote(asked);
 		return;
 	}
+	if (get_rel_relkind(index) == RELKIND_PARTITIONED_INDEX)
+	{
+		schema = get_namespace_name(get_rel_namespace(index));
+		ddl_record_names(DDL_RECORD_UNIQUE, list_make3(schema, schema, ""), list_make3(get_rel_name(index), get_rel_name(table), ""));
+		global_index_advance(index);
+		return;
+	}
 	if (OidIsValid(table))
 	{
 		LockRelationOid(table, ShareLock);
@@ -318,13 +326,15 @@ ddl_unique_apply(const DdlRecord *r)
 	index = get_relname_relid(r->values[0], schema);
 	if (!OidIsValid(index))
 		return;					/* the command makes it */
-	if (get_rel_relkind(index) != RELKIND_INDEX || IndexGetRelation(index, true) != table)
+	if (!OidIsValid(table) || IndexGetRelation(index, true) != table)
 		ereport(ERROR,
 				(errcode(ERRCODE_DUPLICATE_TABLE),
 				 errmsg("relation \"%s\" already exists", r->values[0])));
 	PushActiveSnapshot(GetTransactionSnapshot());
 	facts = facts_of(index);
-	if (facts.valid && ddl_index_has_definition(index, r->values[2]))
+	if (get_rel_relkind(index) == RELKIND_PARTITIONED_INDEX)
+		global_index_advance(index);
+	else if (facts.valid && ddl_index_has_definition(index, r->values[2]))
 		mark(index);
 	else if (!facts.unique)
 	{

@@ -35,10 +35,10 @@ static void visit_row(MemoryContext context, TupleTableSlot *row, RowVisitor vis
 	MemoryContextReset(context);
 }
 
-void locked_rows_read_as(Relation rel, TupleDesc columns, RowVisitor visit, void *arg)
+static void read_rows(Relation rel, TupleDesc columns, Snapshot shown, RowVisitor visit, void *arg)
 {
 	MemoryContext context = create_row_context();
-	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+	Snapshot snapshot = RegisterSnapshot(shown);
 	TupleTableSlot *slot = MakeSingleTupleTableSlot(columns, table_slot_callbacks(rel));
 	TableScanDesc scan = table_beginscan_strat(rel, snapshot, 0, NULL, true, false);
 
@@ -48,6 +48,16 @@ void locked_rows_read_as(Relation rel, TupleDesc columns, RowVisitor visit, void
 	ExecDropSingleTupleTableSlot(slot);
 	UnregisterSnapshot(snapshot);
 	MemoryContextDelete(context);
+}
+
+void locked_rows_read_as(Relation rel, TupleDesc columns, RowVisitor visit, void *arg)
+{
+	read_rows(rel, columns, GetLatestSnapshot(), visit, arg);
+}
+
+void locked_rows_read_under(Relation rel, Snapshot snapshot, RowVisitor visit, void *arg)
+{
+	read_rows(rel, RelationGetDescr(rel), snapshot, visit, arg);
 }
 
 void locked_rows_read(Relation rel, RowVisitor visit, void *arg)

@@ -19,6 +19,8 @@ typedef void (*RowVisitor)(TupleTableSlot *row, void *arg);
 
 /* Visit every row that the latest snapshot shows. The table may be remote. */
 extern void locked_rows_read(Relation rel, RowVisitor visit, void *arg);
+/* The same under a given snapshot, which needs no lock against writers. */
+extern void locked_rows_read_under(Relation rel, Snapshot snapshot, RowVisitor visit, void *arg);
 /* The same for a local table whose rows are described by the columns of another one. */
 extern void locked_rows_read_as(Relation rel, TupleDesc columns, RowVisitor visit, void *arg);
 

@@ -3,7 +3,9 @@
  */
 #include "sharded.h"
 
+#include "locks/tables.h"
 #include "scope.h"
+#include "session/session.h"
 #include "shard_tree.h"
 #include "util/hash_partitions.h"
 
@@ -46,25 +48,45 @@ static bool has_key_column(const IndexStmt *stmt, const char *name, AttrNumber c
 	return false;
 }
 
-/* PostgreSQL would check this, and the rarer conditions, only after all shards were indexed. */
-void sharded_check_unique_index(Oid relid, const IndexStmt *stmt)
+const char *sharded_missing_column(Oid relid, const IndexStmt *stmt)
 {
 	Relation rel = table_open(relid, AccessShareLock);
 	PartitionKey key = RelationGetPartitionKey(rel);
+	const char *missing = NULL;
 
-	for (int i = 0; i < key->partnatts; i++)
+	for (int i = 0; missing == NULL && i < key->partnatts; i++)
 	{
 		AttrNumber column = key->partattrs[i];
 		const char *name = column == InvalidAttrNumber ? NULL : get_attname(relid, column, false);
 
 		if (name != NULL && !has_key_column(stmt, name, column))
-			ereport(ERROR,
-					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("unique constraint on partitioned table must include all partitioning "
-							"columns"),
-					 errdetail("UNIQUE constraint on table \"%s\" lacks column \"%s\" which is "
-							   "part of the partition key.",
-							   RelationGetRelationName(rel), name)));
+			missing = name;
 	}
 	table_close(rel, NoLock);
+	return missing;
+}
+
+/* PostgreSQL would check this, and the rarer conditions, only after all shards were indexed. */
+void sharded_check_unique_index(Oid relid, const IndexStmt *stmt)
+{
+	const char *name = sharded_missing_column(relid, stmt);
+
+	if (name != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("unique constraint on partitioned table must include all partitioning "
+						"columns"),
+				 errdetail("UNIQUE constraint on table \"%s\" lacks column \"%s\" which is "
+						   "part of the partition key.",
+						   get_rel_name(relid), name)));
+}
+
+/* Writers lock the parent before any shard, so none of them can hold a shard and wait for another. */
+void sharded_lock_politely(Oid relid, LOCKMODE mode)
+{
+	ListCell *cell;
+
+	session_before_utility();
+	foreach (cell, lcons_oid(relid, sharded_shards(relid)))
+		(void) table_locks_acquire(lfirst_oid(cell), mode, TABLE_LOCK_POLITE);
 }

@@ -7,6 +7,7 @@
 #include "nodedb.h"
 
 #include "nodes/parsenodes.h"
+#include "storage/lockdefs.h"
 
 /* ---- sharded.c ---- */
 
@@ -15,6 +16,10 @@
  * Returns NIL for any other relation. Takes no lock.
  */
 extern List *sharded_shards(Oid relid);
+/* Lock a table and any shards on all nodes, without making other sessions queue meanwhile. */
+extern void sharded_lock_politely(Oid relid, LOCKMODE mode);
+/* The name of a distribution column that an analyzed index lacks, or NULL. */
+extern const char *sharded_missing_column(Oid relid, const IndexStmt *stmt);
 /* Raise PostgreSQL's error if a unique index would lack a column of the partition key. */
 extern void sharded_check_unique_index(Oid relid, const IndexStmt *stmt);
 

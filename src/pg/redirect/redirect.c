@@ -15,6 +15,7 @@
 #include "hooks.h"
 #include "nodedb.h"
 #include "notify/capture.h"
+#include "scale/keys/handover.h"
 #include "scale/remote/parents.h"
 #include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
@@ -211,6 +212,8 @@ void redirect_init(void)
 		if (OidIsValid(redirections[i].function))
 			originals[i] = addresses_replace_builtin(redirections[i].function, dispatch_call);
 	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, parents_check_insert);
+	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_DEL, handover_no_action);
+	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_UPD, handover_no_action);
 	(void) addresses_replace_builtin(F_BTHANDLER, global_index_btree_handler);
 	addresses_replace_symbol((void *) Async_Notify, (void *) notify_send);
 	addresses_replace_symbol((void *) pg_notify, (void *) notify_call);

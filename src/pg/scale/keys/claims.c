@@ -12,6 +12,7 @@
 #include "keys.h"
 
 #include "claim_log.h"
+#include "handover.h"
 #include "search.h"
 #include "stream_order.h"
 #include "timing.h"
@@ -54,6 +55,7 @@ static struct
 	uint64 first_ms;	 /* when the first one ended; 0 before it */
 	bool has_duplicates; /* of a deferred key, when it was last checked */
 	bool is_committing;
+	bool has_postponed; /* a duplicate, which the WITH queries of its statement may still remove */
 } state;
 
 static MemoryContext enter_scratch(void)
@@ -69,6 +71,8 @@ static void leave_scratch(MemoryContext caller)
 
 /* ---- collecting ---- */
 
+pg_noreturn static void raise_duplicate(KeySearch *search, int number);
+
 static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 {
 	Claim claim = {.table_hash = part->key->table_hash, .index = part->key->index};
@@ -83,6 +87,7 @@ static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 	claim.hash = keys_value_or_null(part->index, values, nulls);
 	claim.value_bytes = value.len;
 	stream_order_check_addition(rel, part->key, claim.hash);
+	handover_note_claim(claim.hash);
 	claim_log_append(&claim, value.data);
 	return true;
 }
@@ -108,6 +113,7 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 	{
 		const ShardKey *part = lfirst(cell);
 		OldValue removed = OLD_VALUE_NONE;
+		KeySearch *overlap;
 		uint64 hash;
 
 		if (old != NULL && row != NULL &&
@@ -118,6 +124,9 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 			removed = old_values_hash(rel, part->index, values, nulls, &hash);
 		if (removed != OLD_VALUE_NONE)
 			stream_order_note_removal(rel, part->key, removed == OLD_VALUE_HASHED ? &hash : NULL);
+		if (removed == OLD_VALUE_HASHED &&
+			(overlap = handover_find_overlap(rel, part, old, hash)) != NULL)
+			raise_duplicate(overlap, 0);
 		/* Without that part, a snapshot could show a value's next row before this removal. */
 		if ((row != NULL && claim_value(rel, part, row)) || removed != OLD_VALUE_NONE)
 			parts_include_groups(bms_make_singleton(PLACEMENT_DEFAULT));
@@ -155,7 +164,6 @@ pg_noreturn static void raise_duplicate(KeySearch *search, int number)
 	int at = number * search->key->columns->natts;
 	char *value;
 
-	check_duplicate_is_visible(search, number);
 	shard_scan_decode(&sought, index);
 	value = BuildIndexValueDescription(index, &sought.values[at], &sought.nulls[at]);
 	read_duplicate_forget();
@@ -172,6 +180,7 @@ typedef struct Batch
 	List *searches;
 	List *owners;
 	List *numbers;
+	bool is_early; /* the statement has WITH queries that ExecutorFinish() may still run */
 } Batch;
 
 /* If the transaction has dropped or rebuilt the key since, that command has checked all rows. */
@@ -226,7 +235,11 @@ static int search_batch(const Batch *batch, uint64 required)
 		if (search->hits[list_nth_int(batch->numbers, i)].count < 2)
 			continue;
 		if (state.is_committing || !key_timing_is_deferred(search->key))
-			return i;
+		{
+			if (!batch->is_early || !search->key->is_deferrable)
+				return i;
+			state.has_postponed = true;
+		}
 		state.has_duplicates = true;
 	}
 	return -1;
@@ -241,11 +254,13 @@ static void check_batch(const Batch *batch, uint64 required)
 	/* Without its lock, the other row may be one whose removal the client already knows of. */
 	read_know(PLACEMENT_DEFAULT);
 	first = search_batch(batch, commit_base(PLACEMENT_DEFAULT));
-	if (first >= 0)
-		raise_duplicate(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
+	if (first < 0)
+		return;
+	check_duplicate_is_visible(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
+	raise_duplicate(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
 }
 
-static void check_claims(uint64 from)
+static void check_claims(uint64 from, bool is_early)
 {
 	uint64 required = lock_acquire_global_index();
 
@@ -257,21 +272,24 @@ static void check_claims(uint64 from)
 		MemoryContext caller = enter_scratch();
 		Batch batch = read_batch(&position);
 
+		batch.is_early = is_early;
 		check_batch(&batch, required);
 		leave_scratch(caller);
 	}
 }
 
 /* The claims of an outer statement are left to it, because its rows may not be stored yet. */
-static void check_statement(uint64 from)
+static void check_statement(uint64 from, bool is_early)
 {
 	from = Max(from, state.checked);
 	if (from >= claim_log_end())
 		return;
 	insert_batch_stop();
-	check_claims(from);
-	if (from == state.checked)
-		state.checked = claim_log_end();
+	check_claims(from, is_early);
+	if (from != state.checked)
+		return;
+	state.checked = claim_log_end();
+	handover_note_checked();
 }
 
 void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
@@ -279,7 +297,13 @@ void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
 	uint64 from = claim_log_end();
 
 	executor_next(query, call);
-	check_statement(from);
+	check_statement(from, query->plannedstmt->hasModifyingCTE && call->phase == EXECUTOR_RUN);
+	if (state.has_postponed && query->plannedstmt->hasModifyingCTE &&
+		call->phase == EXECUTOR_FINISH)
+	{
+		state.has_postponed = false;
+		check_claims(0, false);
+	}
 }
 
 void claims_utility(UtilityCall *call)
@@ -290,12 +314,12 @@ void claims_utility(UtilityCall *call)
 
 	utility_next(call);
 	if (kind == T_CopyStmt)
-		check_statement(from);
+		check_statement(from, false);
 	if (kind != T_ConstraintsSetStmt)
 		return;
 	key_timing_set((ConstraintsSetStmt *) command);
 	if (state.has_duplicates)
-		check_claims(0);
+		check_claims(0, false);
 }
 
 /* ---- committing ---- */
@@ -383,7 +407,7 @@ static void prepare_commit(void)
 	if (state.checked < claim_log_end())
 	{
 		PushActiveSnapshot(GetTransactionSnapshot());
-		check_claims(state.checked);
+		check_claims(state.checked, false);
 		PopActiveSnapshot();
 	}
 	visit_claims(&gates, certify_claim);
@@ -406,6 +430,7 @@ void claims_at_xact(XactEvent event)
 	if (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT && event != XACT_EVENT_PREPARE)
 		return;
 	claim_log_forget();
+	handover_forget();
 	stream_order_forget();
 	key_timing_roll_back(InvalidSubTransactionId);
 	memset(&state, 0, sizeof(state));

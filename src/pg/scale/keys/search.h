@@ -19,7 +19,7 @@
 
 typedef struct KeyHit
 {
-	int count;	   /* of shards, up to 2 */
+	int count;	   /* of shards, or for a pending key of rows; up to 2 */
 	int shards[2]; /* their positions */
 } KeyHit;
 
@@ -59,7 +59,8 @@ typedef struct SoughtValues
 	/* Set for the first shard. The columns of each value are adjacent. */
 	Datum *values;
 	bool *nulls;
-	int *order; /* the numbers of the values in ascending order, or NULL */
+	struct ScanKeyData *keys; /* an equality for each column, without a value */
+	int *order;				  /* the numbers of the values in ascending order, or NULL */
 } SoughtValues;
 
 extern void shard_scan_decode(SoughtValues *sought, Relation index);

@@ -26,7 +26,7 @@ typedef struct ShardScan
 	Relation index;
 	IndexScanDesc scan;
 	Snapshot snapshot;
-	TupleTableSlot *row;
+	TupleTableSlot *row; /* NULL until an entry is found */
 	int position;
 	StringInfo pairs;
 } ShardScan;
@@ -80,6 +80,9 @@ void shard_scan_decode(SoughtValues *sought, Relation index)
 	for (int at = 0; at < width * sought->count; at += width)
 		row_codec_get(&codec, &sought->bytes, &sought->values[at], &sought->nulls[at]);
 	row_codec_end(&codec);
+	sought->keys = palloc(sizeof(ScanKeyData) * width);
+	for (int i = 0; i < width; i++)
+		index_init_equality_key(&sought->keys[i], index, i, (Datum) 0, false);
 	/* An index on type name stores another type. */
 	if (width > 1 || sought->count < MERGED_VALUES_MIN || index->rd_index->indnullsnotdistinct ||
 		TupleDescAttr(columns, 0)->attlen != TupleDescAttr(RelationGetDescr(index), 0)->attlen)
@@ -93,8 +96,10 @@ void shard_scan_decode(SoughtValues *sought, Relation index)
 
 /* ---- scanning ---- */
 
-static bool entry_has_visible_row(const ShardScan *s)
+static bool entry_has_visible_row(ShardScan *s)
 {
+	if (s->row == NULL)
+		s->row = table_slot_create(s->scan->heapRelation, NULL);
 	while (index_fetch_heap(s->scan, s->row))
 	{
 		if (table_tuple_satisfies_snapshot(s->scan->heapRelation, s->row, s->snapshot))
@@ -125,7 +130,7 @@ static int first_rank_from(const ShardScan *s, int low, Datum value)
 }
 
 /* Reads entries until one is not sought. Returns the rank of the first value after that entry. */
-static int merge_adjacent_entries(const ShardScan *s, int rank)
+static int merge_adjacent_entries(ShardScan *s, int rank)
 {
 	bool descends = (s->index->rd_indoption[0] & INDOPTION_DESC) != 0;
 
@@ -150,7 +155,7 @@ static int merge_adjacent_entries(const ShardScan *s, int rank)
 }
 
 /* A run of serial numbers takes one descent for each shard. Returns how many values are done. */
-static int merge_values(const ShardScan *s)
+static int merge_values(ShardScan *s)
 {
 	Oid type = s->index->rd_opcintype[0];
 	Oid at_least =
@@ -175,21 +180,24 @@ static int merge_values(const ShardScan *s)
 	return rank;
 }
 
-static void look_up_value(const ShardScan *s, int number)
+static void look_up_value(ShardScan *s, int number)
 {
 	int width = s->scan->numberOfKeys;
-	ScanKeyData keys[INDEX_MAX_KEYS];
+	ScanKey keys = s->sought->keys;
 
 	CHECK_FOR_INTERRUPTS();
 	for (int i = 0; i < width; i++)
-		index_init_equality_key(&keys[i], s->index, i, s->sought->values[number * width + i],
-								s->sought->nulls[number * width + i]);
+	{
+		keys[i].sk_argument = s->sought->values[number * width + i];
+		keys[i].sk_flags = s->sought->nulls[number * width + i] ? SK_ISNULL | SK_SEARCHNULL : 0;
+	}
 	index_rescan(s->scan, keys, width, NULL, 0);
 	while (index_getnext_tid(s->scan, ForwardScanDirection) != NULL)
 		if (entry_has_visible_row(s))
 		{
 			shard_scan_put_pair(s->pairs, number, s->position);
-			return;
+			if (s->index->rd_index->indisunique)
+				return;
 		}
 }
 
@@ -198,8 +206,11 @@ void shard_scan(SoughtValues *sought, Relation shard, Relation index, Snapshot s
 {
 	ShardScan s = {.sought = sought, .index = index, .position = position, .pairs = pairs};
 
-	if (snapshot != NULL && (shard_scan_is_too_new(RelationGetRelid(shard), snapshot) ||
-							 shard_scan_is_too_new(RelationGetRelid(index), snapshot)))
+	/* A snapshot from before the index became unique can show duplicates. */
+	if (snapshot != NULL &&
+		(XidInMVCCSnapshot(HeapTupleHeaderGetXmin(index->rd_indextuple->t_data), snapshot) ||
+		 shard_scan_is_too_new(RelationGetRelid(shard), snapshot) ||
+		 shard_scan_is_too_new(RelationGetRelid(index), snapshot)))
 	{
 		shard_scan_put_pair(pairs, KEY_SEARCH_SKIPPED, position);
 		return;
@@ -210,7 +221,6 @@ void shard_scan(SoughtValues *sought, Relation shard, Relation index, Snapshot s
 	s.snapshot = GetActiveSnapshot();
 	if (snapshot == NULL)
 		s.snapshot->curcid = InvalidCommandId; /* shows the changes of the running command too */
-	s.row = table_slot_create(shard, NULL);
 	/* This tells read_before_index_scan() that an upsert need not wait for the shard's group. */
 	HOLD_INTERRUPTS();
 	s.scan =
@@ -219,6 +229,7 @@ void shard_scan(SoughtValues *sought, Relation shard, Relation index, Snapshot s
 	for (int i = sought->order != NULL ? merge_values(&s) : 0; i < sought->count; i++)
 		look_up_value(&s, sought->order != NULL ? sought->order[i] : i);
 	index_endscan(s.scan);
-	ExecDropSingleTupleTableSlot(s.row);
+	if (s.row != NULL)
+		ExecDropSingleTupleTableSlot(s.row);
 	PopActiveSnapshot();
 }
