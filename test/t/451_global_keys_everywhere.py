@@ -114,6 +114,11 @@ def a_key_may_be_retyped_and_belong_to_time_partitions(c):
 @test
 def a_server_that_leaves_keeps_its_keys(c):
     c.execute(1, global_keys.RESET)
+    with c.connect(1) as s:
+        s.execute("SET nodedb.stop_at = 'key-validating'")
+        s.send("CREATE UNIQUE INDEX CONCURRENTLY unfinished ON bill (mail)")
+        poll("the validation", lambda: c.execute(
+            1, "SELECT pg_terminate_backend(pid, 30000) FROM nodedb.stop_events"))
     c.wait_caught_up()
     c.leave_broken("its nodes leave the cluster")
     poll("the removal", lambda: c.execute(1, "SELECT nodedb.decommission_node(2)"))
@@ -123,6 +128,7 @@ def a_server_that_leaves_keeps_its_keys(c):
     fails("23503", c.execute, 2, "INSERT INTO line VALUES (1, 1, 99)")
     error = fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()")
     assert "undistribute_table" in str(error), error
+    c.execute(1, "DROP INDEX unfinished")
     for table in global_keys.TABLES:
         c.execute(1, "SELECT nodedb.undistribute_table($1)", table)
     c.execute(1, "SELECT nodedb.leave_cluster()")

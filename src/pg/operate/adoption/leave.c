@@ -152,6 +152,9 @@ static const GlobalKey *find_global_key(void)
 	while (keys == NIL && HeapTupleIsValid(row = systable_getnext(scan)))
 		keys = global_keys_of_table(((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid);
 	catalog_scan_end(scan);
+	for (int i = 0; i < list_length(keys); i++)
+		if (((GlobalKey *) list_nth(keys, i))->is_pending)
+			return list_nth(keys, i);
 	return keys != NIL ? linitial(keys) : NULL;
 }
 
@@ -182,8 +185,12 @@ static void merge_global_keys(void *arg)
 	{
 		Rights worker = rights_of_nodedb(rights_search_path());
 
-		ddl_run(psprintf("CALL nodedb.shard_table(%s, NULL, NULL)",
-						 quote_literal_cstr(relation_qualified_name(key->table))));
+		/* An unfinished index would prevent the merge. */
+		if (key->is_pending)
+			ddl_run(psprintf("DROP INDEX %s", relation_qualified_name(key->index)));
+		else
+			ddl_run(psprintf("CALL nodedb.shard_table(%s, NULL, NULL)",
+							 quote_literal_cstr(relation_qualified_name(key->table))));
 		rights_back(&worker);
 		ForceSyncCommit();
 		background_commit();
