@@ -27,7 +27,6 @@ typedef struct GlobalKey
 	Oid *shards;					/* in the order of the table's PartitionDesc */
 	Oid *shard_indexes;				/* InvalidOid where no index has been attached yet */
 	const struct RowFormat *format; /* set by scale/keys, in the memory of this structure */
-	bytea **shard_names;			/* likewise */
 } GlobalKey;
 
 /* One shard's part of a global key. */

@@ -23,7 +23,6 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "catalog/partition.h"
-#include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -140,41 +139,14 @@ static void search_local_shard(const GlobalKey *key, int position, Relation shar
 
 /* ---- remote shards ---- */
 
-/* How a request names a shard, or NULL if its index is gone. */
-static const bytea *name_shard(GlobalKey *key, int position)
-{
-	Oid shard = key->shards[position];
-	const char *index;
-	StringInfoData names;
-	MemoryContext caller;
-
-	if (key->shard_names == NULL)
-		key->shard_names =
-			MemoryContextAllocZero(GetMemoryChunkContext(key), key->shard_count * sizeof(bytea *));
-	if (key->shard_names[position] != NULL && !key->is_outdated)
-		return key->shard_names[position];
-	index = get_rel_name(key->shard_indexes[position]);
-	if (index == NULL)
-		return NULL;
-	initStringInfo(&names);
-	pq_sendint32(&names, position);
-	protocol_put_string(&names, get_namespace_name(get_rel_namespace(shard)));
-	protocol_put_string(&names, get_rel_name(shard));
-	protocol_put_string(&names, index);
-	caller = MemoryContextSwitchTo(GetMemoryChunkContext(key));
-	key->shard_names[position] = cstring_to_text_with_len(names.data, names.len);
-	MemoryContextSwitchTo(caller);
-	pfree(names.data);
-	return key->shard_names[position];
-}
-
 static List *add_remote_shard(List *parts, KeySearch *search, int position, Snapshot snapshot)
 {
-	NdGroupId group = writeset_group(search->key->shards[position]);
-	const bytea *names = name_shard(search->key, position);
+	Oid shard = search->key->shards[position];
+	NdGroupId group = writeset_group(shard);
+	const char *index = get_rel_name(search->key->shard_indexes[position]);
 	RemotePart *part = NULL;
 
-	if (names == NULL || !snapshot_shows_group(snapshot, group, true))
+	if (index == NULL || !snapshot_shows_group(snapshot, group, true))
 	{
 		search->is_complete = false;
 		return parts;
@@ -189,7 +161,10 @@ static List *add_remote_shard(List *parts, KeySearch *search, int position, Snap
 		initStringInfo(&part->shards);
 		parts = lappend(parts, part);
 	}
-	appendBinaryStringInfo(&part->shards, VARDATA(names), (int) (VARSIZE(names) - VARHDRSZ));
+	pq_sendint32(&part->shards, position);
+	protocol_put_string(&part->shards, get_namespace_name(get_rel_namespace(shard)));
+	protocol_put_string(&part->shards, get_rel_name(shard));
+	protocol_put_string(&part->shards, index);
 	return parts;
 }
 
