@@ -288,6 +288,8 @@ def statements_work_as_on_a_plain_table(c):
         p.run("CREATE FUNCTION firms() RETURNS SETOF firm STABLE LANGUAGE sql AS 'TABLE ONLY firm'",
               "SELECT * FROM firms() JOIN item USING (t)", "SELECT * FROM firms() WHERE t = 3",
               "SELECT t FROM firms() UNION ALL SELECT count(*) FROM firms()")
+        p.run("CREATE AGGREGATE total(int) (sfunc = int4pl, stype = int, combinefunc = int4pl,"
+              " initcond = 100)", "SELECT total(t) FROM firm")
         p.fail("23503", "DELETE FROM tag", "UPDATE item SET tag = 'b'")
         for copy in "used.firm TO STDOUT", "used.item (v, t) TO STDOUT CSV HEADER FORCE QUOTE v":
             equal(*(sorted(client("psql", "-Xc", "COPY " + copy, c.dsn(1) + other).splitlines())

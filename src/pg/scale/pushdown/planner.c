@@ -31,15 +31,20 @@
 #include "util/process_mode.h"
 #include "util/setting_lookup.h"
 
+#include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
 #include "access/xact.h"
+#include "catalog/pg_aggregate.h"
+#include "catalog/pg_proc.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/cost.h"
 #include "optimizer/optimizer.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
+#include "utils/lsyscache.h"
 #include "utils/plancache.h"
+#include "utils/syscache.h"
 
 static int planner_depth;
 /* The query that is being planned must not be joined or aggregated shard by shard. */
@@ -100,6 +105,18 @@ static bool has_grouping_sets_over_lateral(const Query *query)
 	return false;
 }
 
+/* Each shard would add the INITCOND again. Only PARALLEL SAFE promises that this is harmless. */
+static bool has_initial_state(Node *node, void *unused)
+{
+	Oid function = node != NULL && IsA(node, Aggref) ? ((Aggref *) node)->aggfnoid : InvalidOid;
+	HeapTuple row;
+
+	if (function < FirstNormalObjectId || func_parallel(function) == PROPARALLEL_SAFE)
+		return expression_tree_walker(node, has_initial_state, NULL);
+	row = SearchSysCacheCopy1(AGGFNOID, ObjectIdGetDatum(function));
+	return row == NULL || !heap_attisnull(row, Anum_pg_aggregate_agginitval, NULL);
+}
+
 /*
  * The planner looks at all partitions before it consults the two settings. PostgreSQL cannot prune a
  * join or an aggregate of single shards at run time, so a query for one tenant would use all groups.
@@ -119,6 +136,9 @@ void pushdown_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOpt
 
 		needs_whole_tables |= is_key_known_at_run_time(root->simple_rel_array[parent]);
 		needs_whole_tables |= has_grouping_sets_over_lateral(root->parse);
+		if (root->parse->hasAggs && (has_initial_state((Node *) root->processed_tlist, NULL) ||
+									 has_initial_state(root->parse->havingQual, NULL)))
+			root->hasNonPartialAggs = true;
 		if (needs_whole_tables && costs_assumption == ASSUMPTION_ALLOWED)
 			costs_assumption = ASSUMPTION_FORBIDDEN;
 		set_partitionwise_plans(!needs_whole_tables);
