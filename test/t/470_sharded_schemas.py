@@ -28,6 +28,8 @@ LISTINGS = (
     "SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = current_schema()",
     "SELECT table_name, table_type FROM information_schema.tables"
     " WHERE table_schema = current_schema()",
+    "SELECT DISTINCT table_name FROM information_schema.table_privileges"
+    " WHERE table_schema = current_schema()",
     "SELECT table_name, column_name FROM information_schema.columns"
     " WHERE table_schema = current_schema()",
     "SELECT table_name, constraint_name FROM information_schema.table_constraints"

@@ -61,9 +61,18 @@ static Oid catalog_of(const Var *var, const Survey *survey)
 
 static void note_column(const Var *var, const Survey *survey)
 {
-	Oid catalog = catalog_of(var, survey);
+	const Query *query = list_nth(survey->queries, (int) var->varlevelsup);
+	const RangeTblEntry *table = rt_fetch(var->varno, query->rtable);
 	AttrNumber tested = survey->is_in_condition ? var->varattno : InvalidAttrNumber;
+	Oid catalog = table->relid;
 
+	if (table->rtekind == RTE_SUBQUERY && tested > 0)
+	{
+		const TargetEntry *source = get_tle_by_resno(table->subquery->targetList, tested);
+
+		catalog = source->resorigtbl;
+		tested = source->resorigcol;
+	}
 	if (catalog == RelationRelationId)
 		survey->found->is_listing |= tested == Anum_pg_class_relkind;
 	if (catalog != ConstraintRelationId)
