@@ -5,7 +5,8 @@
  * The processes first agree on a ChannelSecret over their nodes' authenticated stream. The one whose
  * node has dialed that stream connects to the same address, and sends CHANNEL_MAGIC and the name. The
  * transport there passes the socket to the process that listens under this name on an abstract Unix
- * socket. That process then starts TLS 1.3 with the key as a pre-shared key, and with ECDHE.
+ * socket. That process then starts TLS 1.3 with the key as a pre-shared key, and with ECDHE. One
+ * end may then share the connection with the other processes of its node (tls_records.h).
  *
  * Invariants:
  * 1. The transport keeps no state for a channel, and starts nothing for an unknown name.
@@ -20,11 +21,12 @@
 #include <sys/types.h>
 
 #include "../core/base/base.h"
+#include "tls_records.h"
 
 #define CHANNEL_MAGIC "NDBC"
 #define CHANNEL_NAME_BYTES 16
 #define CHANNEL_KEY_BYTES 32
-#define CHANNEL_BATCH_BYTES 16384 /* one TLS record */
+#define CHANNEL_BATCH_BYTES TLS_CONTENT_BYTES
 
 /* Random, and used for one channel. */
 typedef struct ChannelSecret
@@ -68,6 +70,15 @@ typedef struct ChannelOps
 	/* As recv(2), for one batch. *has_more is set if the next one may have left the socket. */
 	ssize_t (*receive)(ChannelSocket *s, char batch[CHANNEL_BATCH_BYTES], bool *has_more);
 	void (*close)(ChannelSocket *s);
+
+	/* Get the keys of a connected channel that has carried nothing. Only close() may follow. */
+	bool (*export_traffic)(ChannelSocket *s, TlsTraffic *traffic);
+	ssize_t (*send_shared)(TlsRecords *records, const void *batch, size_t len);
+	ssize_t (*receive_shared)(TlsRecords *records, char batch[CHANNEL_BATCH_BYTES], bool *has_more);
+	/* Pass a message of `len` bytes with a descriptor over a Unix socket. */
+	bool (*send_descriptor)(int local, int fd, const void *message, size_t len);
+	/* Returns the descriptor, or -1 with errno. */
+	int (*receive_descriptor)(int local, void *message, size_t len);
 } ChannelOps;
 
 #define CHANNEL_OPS "nodedb_channel_ops"

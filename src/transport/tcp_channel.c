@@ -31,27 +31,59 @@ struct ChannelSocket
 	ChannelStep (*step)(ChannelSocket *s); /* the next one */
 	ChannelSecret secret;
 	ChannelRoute route;
+	TlsTraffic traffic;
+	int traffic_key_count;
 };
 
-/* A message of one byte and one descriptor. */
+/* A message with one descriptor. */
 typedef struct Handover
 {
 	struct msghdr header;
 	struct iovec part;
-	char byte;
 	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
 } Handover;
 
 static SSL_CTX *context;		 /* for the life of the process */
 static TransportTrust key_store; /* has a channel's key during each step of its handshake */
 
-static void init_handover(Handover *h)
+static void init_handover(Handover *h, void *message, size_t len)
 {
-	*h = (Handover){.part = {&h->byte, 1},
+	*h = (Handover){.part = {message, len},
 					.header = {.msg_iov = &h->part,
 							   .msg_iovlen = 1,
 							   .msg_control = h->control,
 							   .msg_controllen = sizeof h->control}};
+}
+
+static bool send_descriptor(int local, int fd, const void *message, size_t len)
+{
+	Handover h;
+	struct cmsghdr *rights = (struct cmsghdr *) h.control;
+
+	init_handover(&h, (void *) message, len);
+	rights->cmsg_len = CMSG_LEN(sizeof fd);
+	rights->cmsg_level = SOL_SOCKET;
+	rights->cmsg_type = SCM_RIGHTS;
+	memcpy(CMSG_DATA(rights), &fd, sizeof fd);
+	return sendmsg(local, &h.header, MSG_NOSIGNAL) == (ssize_t) len;
+}
+
+static int receive_descriptor(int local, void *message, size_t len)
+{
+	Handover h;
+	const struct cmsghdr *rights;
+	int fd = -1;
+
+	init_handover(&h, message, len);
+	if (recvmsg(local, &h.header, MSG_CMSG_CLOEXEC) < 0)
+		return -1;
+	rights = CMSG_FIRSTHDR(&h.header);
+	if (rights != NULL && rights->cmsg_type == SCM_RIGHTS &&
+		rights->cmsg_len == CMSG_LEN(sizeof fd))
+		memcpy(&fd, CMSG_DATA(rights), sizeof fd);
+	else
+		errno = EBADMSG;
+	return fd;
 }
 
 static socklen_t local_address(const uint8_t *name, struct sockaddr_un *address)
@@ -97,18 +129,11 @@ static void pass_socket(int fd, const uint8_t *name)
 	struct sockaddr_un address;
 	socklen_t len = local_address(name, &address);
 	int local = socket(AF_UNIX, SOCKET_TYPE, 0);
-	Handover h;
-	struct cmsghdr *rights = (struct cmsghdr *) h.control;
 
 	if (local < 0)
 		return;
-	init_handover(&h);
-	rights->cmsg_len = CMSG_LEN(sizeof fd);
-	rights->cmsg_level = SOL_SOCKET;
-	rights->cmsg_type = SCM_RIGHTS;
-	memcpy(CMSG_DATA(rights), &fd, sizeof fd);
 	if (connect(local, (struct sockaddr *) &address, len) == 0 && is_same_user(local))
-		(void) sendmsg(local, &h.header, MSG_NOSIGNAL);
+		(void) send_descriptor(local, fd, "", 1);
 	close(local);
 }
 
@@ -124,6 +149,27 @@ size_t tcp__channel_called(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 }
 
 /* ---- connecting ---- */
+
+/* OpenSSL reveals the traffic secrets only as lines of text: a label, a nonce and the secret. */
+static void note_secret(const SSL *ssl, const char *line)
+{
+	static const char *const labels[] = {"CLIENT_TRAFFIC_SECRET_0 ", "SERVER_TRAFFIC_SECRET_0 "};
+	ChannelSocket *s = SSL_get_app_data(ssl);
+
+	for (int of_server = 0; of_server <= 1; of_server++)
+	{
+		TlsTrafficKey *key =
+			of_server == SSL_is_server(ssl) ? &s->traffic.sending : &s->traffic.receiving;
+		uint8_t *secret;
+		long len = 0;
+
+		if (strncmp(line, labels[of_server], strlen(labels[of_server])) != 0 ||
+			(secret = OPENSSL_hexstr2buf(strrchr(line, ' ') + 1, &len)) == NULL)
+			continue;
+		s->traffic_key_count += len == TLS_SECRET_BYTES && tls_records_derive_key(secret, key);
+		OPENSSL_clear_free(secret, (size_t) len);
+	}
+}
 
 static ChannelStep continue_tls(ChannelSocket *s)
 {
@@ -150,9 +196,9 @@ static ChannelStep begin_tls(ChannelSocket *s)
 	(void) setsockopt(s->fd, SOL_SOCKET, SO_KEEPALIVE, &one, sizeof one);
 	(void) setsockopt(s->fd, IPPROTO_TCP, TCP_KEEPIDLE, &(int){KEEPALIVE_SECONDS}, sizeof(int));
 	s->ssl = tls_begin(context, s->fd, s->route.address_len == 0);
-	if (s->ssl == NULL || SSL_set1_groups_list(s->ssl, KEY_EXCHANGE) != 1)
+	if (s->ssl == NULL || SSL_set1_groups_list(s->ssl, KEY_EXCHANGE) != 1 ||
+		SSL_set_ciphersuites(s->ssl, TLS_RECORDS_SUITE) != 1 || SSL_set_app_data(s->ssl, s) != 1)
 		return CHANNEL_FAILED;
-	SSL_set_mode(s->ssl, SSL_MODE_RELEASE_BUFFERS); /* most channels of a process are idle */
 	s->step = continue_tls;
 	return continue_tls(s);
 }
@@ -180,18 +226,13 @@ static ChannelStep dial_node_port(ChannelSocket *s)
 
 static ChannelStep receive_socket(ChannelSocket *s)
 {
-	Handover h;
-	const struct cmsghdr *rights;
+	char byte;
+	int fd = receive_descriptor(s->fd, &byte, 1);
 
-	init_handover(&h);
-	if (recvmsg(s->fd, &h.header, MSG_CMSG_CLOEXEC) < 0)
+	if (fd < 0)
 		return errno == EAGAIN ? CHANNEL_READS : CHANNEL_FAILED;
-	rights = CMSG_FIRSTHDR(&h.header);
-	if (rights == NULL || rights->cmsg_type != SCM_RIGHTS ||
-		rights->cmsg_len != CMSG_LEN(sizeof s->fd))
-		return CHANNEL_FAILED;
 	close(s->fd);
-	memcpy(&s->fd, CMSG_DATA(rights), sizeof s->fd);
+	s->fd = fd;
 	return begin_tls(s);
 }
 
@@ -215,7 +256,7 @@ static void close_channel(ChannelSocket *s)
 	ERR_clear_error(); /* the process has other users of OpenSSL */
 	if (s->fd >= 0)
 		close(s->fd);
-	explicit_bzero(&s->secret, sizeof s->secret);
+	explicit_bzero(s, sizeof *s);
 	nd_free(s);
 }
 
@@ -230,6 +271,9 @@ static ChannelSocket *prepare_channel(const ChannelRoute *route, const ChannelSe
 		context = tls_context_for_join_key(&key_store);
 	if (context == NULL || (s = nd_alloc(sizeof *s)) == NULL)
 		return NULL;
+	SSL_CTX_set_keylog_callback(context, note_secret);
+	/* A system's configuration may enable it, and the kernel would then encrypt records again. */
+	SSL_CTX_clear_options(context, SSL_OP_ENABLE_KTLS);
 	*s = (ChannelSocket){.fd = socket(dials ? route->address.ss_family : AF_UNIX, SOCKET_TYPE, 0),
 						 .step = dials ? dial_node_port : accept_transport,
 						 .secret = *secret,
@@ -262,5 +306,22 @@ static ssize_t receive_batch(ChannelSocket *s, char batch[CHANNEL_BATCH_BYTES], 
 	return n;
 }
 
-const ChannelOps nodedb_channel_ops = {prepare_channel, connect_channel, send_batch, receive_batch,
-									   close_channel};
+/* The server sends no session tickets, so both keys are still unused. */
+static bool export_traffic(ChannelSocket *s, TlsTraffic *traffic)
+{
+	*traffic = s->traffic;
+	return s->traffic_key_count == 2 && !SSL_has_pending(s->ssl);
+}
+
+const ChannelOps nodedb_channel_ops = {
+	.prepare = prepare_channel,
+	.connect = connect_channel,
+	.send = send_batch,
+	.receive = receive_batch,
+	.close = close_channel,
+	.export_traffic = export_traffic,
+	.send_shared = tls_records_send,
+	.receive_shared = tls_records_receive,
+	.send_descriptor = send_descriptor,
+	.receive_descriptor = receive_descriptor,
+};

@@ -19,7 +19,7 @@ from suite.results import markdown_table  # noqa: E402
 from suite.systems import Plain, Streaming  # noqa: E402
 import postgres  # noqa: E402
 
-WARM_UP = 3 * sites.SHARDS  # transactions of a client, after which it has used most shards
+WARM_UP = 8 * sites.SHARDS  # transactions of a client, after which it has used nearly all shards
 PRIVATE_MB_MAX = 256
 
 
@@ -50,8 +50,7 @@ def warmed_up(loads: list[Load], name: str, options: argparse.Namespace) -> Iter
     with contextlib.ExitStack() as stack:
         for load in loads:
             print(f"{name}: warming up {len(load.servers)} servers", file=sys.stderr)
-            with sites.early_channels(load.servers):
-                stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
+            stack.enter_context(load.connected(sites.SCRIPTS[name], options.clients, WARM_UP))
         yield
 
 
@@ -91,7 +90,7 @@ def describe(cluster: Load, control: Load, requests: Counter[str]) -> dict[str, 
 
 def compare_with_control(cluster: Load, control: Load, name: str,
                          options: argparse.Namespace) -> dict[str, str]:
-    """Only these two take turns, because a cluster's branches exit after ten idle seconds."""
+    """Only these two take turns, because a cluster's idle branches exit."""
     with warmed_up([control, cluster], name, options):
         before = sites.count_requests(cluster.servers)
         run_rounds([cluster, control], options)

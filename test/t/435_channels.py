@@ -4,14 +4,17 @@
 Only node 2 holds the table. Sessions on node 1 dial their channels, and those on node 3 are dialed.
 Needs root.
 """
+import concurrent.futures
 import contextlib
 import hashlib
 import re
 import threading
+import types
 
-from harness import equal, fails, fixture, long_test, main, poll, setup, test
+from harness import Error, equal, fails, fixture, long_test, main, poll, setup, test
 from cluster import BIN, run
 from lock_sessions import Load, Sessions
+import pq
 import replicas
 from scenario import make
 from workers import paused
@@ -21,7 +24,7 @@ setup(nodes=3, factor=1, netns=True, init_options="data_groups => 2",
       conf=[f"nodedb.max_branches = {BRANCHES_MAX}", "nodedb.auto_rebalance = off"])
 
 THERE = 2
-THRESHOLD = 100
+THRESHOLD = 30
 EAGER = "SET nodedb.debug_channel_threshold = 0"
 READ = "SELECT n FROM t WHERE id = 1"
 # A transaction that has seen a tuple ID cannot fail over, so it shows any loss of its branch.
@@ -35,9 +38,13 @@ def table(c):
          "INSERT INTO t SELECT generate_series(1, 10), 0", "SELECT nodedb.place_table('t', 2)")
 
 
-def relayed(c, node):
+def requests(c, node, kind):
     return int(c.value(node, "SELECT value FROM nodedb.metrics"
-                       " WHERE name = 'nodedb_relayed_requests_total'", consistency="local"))
+                       f" WHERE name = 'nodedb_{kind}_requests_total'", consistency="local"))
+
+
+def relayed(c, node):
+    return requests(c, node, "relayed")
 
 
 def is_direct(c, session, sql=READ):
@@ -78,12 +85,18 @@ def dropped(c, source, target, *selectors):
         in_namespace(c, source, "ip", "rule", "del", *rule)
 
 
+@contextlib.contextmanager
 def silenced(c, session, direction):
-    """Drop the "requests" or the "replies" of the session's only channel."""
-    ((here, there),) = channels(c, session)
-    if direction == "requests":
-        return dropped(c, session.node, THERE, "sport", here, "dport", there)
-    return dropped(c, THERE, session.node, "sport", there, "dport", here)
+    """Drop the "requests" or the "replies" of the session's channels."""
+    all_ports = channels(c, session)
+    assert all_ports
+    with contextlib.ExitStack() as stack:
+        for here, there in all_ports:
+            stack.enter_context(
+                dropped(c, session.node, THERE, "sport", here, "dport", there)
+                if direction == "requests" else
+                dropped(c, THERE, session.node, "sport", there, "dport", here))
+        yield
 
 
 def add(session):
@@ -150,14 +163,15 @@ def a_pipeline_continues_after_its_first_branch_has_ended(c):
 
 
 @test
-def sessions_take_turns_at_one_branch(c):
+def sessions_take_turns_on_one_connection(c):
     with Sessions(c) as s:
         used = []
         for session in [connected(c, s, 3) for _ in range(3)]:
             session.run("BEGIN; " + ADD)
-            used += branches(c, session)
+            used.append((branches(c, session), channels(c, session)))
             session.run("ROLLBACK")
         equal(used, [used[0]] * 3)
+        equal(list(map(len, used[0])), [1, 1])
 
 
 @test
@@ -241,6 +255,73 @@ def more_sessions_than_branches_all_commit(c):
     with Load(c, [1, 3] * BRANCHES_MAX, sql) as load:
         load.advance(30)
     equal(int(c.value(THERE, total)) - before, sum(load.commits))
+
+
+def relayed_share(c, loads):
+    """Measure it once all sessions are past the threshold, while each of them makes progress."""
+    def count_after(commits):
+        for load in loads:
+            load.advance(commits)
+        return [requests(c, 1, kind) + requests(c, 3, kind) for kind in ("relayed", "remote")]
+    before, after = count_after(2 * THRESHOLD), count_after(100)
+    return (after[0] - before[0]) / (after[1] - before[1])
+
+
+@test
+def sessions_queue_for_a_full_pool_without_the_relay(c):
+    with Load(c, [1, 1, 3] * BRANCHES_MAX, READ) as load:
+        share = relayed_share(c, [load])
+        assert share < 0.05, share
+
+
+@long_test
+def nodes_and_databases_share_a_full_pool_without_the_relay(c):
+    c.execute(1, "CREATE DATABASE other")
+    other = types.SimpleNamespace(connect=lambda node: pq.Connection(c.dsn(node) + " dbname=other"))
+    with poll("the database", lambda: other.connect(1)) as connection:
+        connection.execute("CREATE TABLE t (id int PRIMARY KEY, n int)")
+        connection.execute("SELECT nodedb.place_table('t', 2)")
+    poll("the database on node 3", lambda: other.connect(3)).close()
+    with Load(c, [1] * 3 * BRANCHES_MAX, READ) as first:
+        first.advance(2 * THRESHOLD)
+        with Load(c, [3] * 4, READ) as second, Load(other, [1, 3] * 4, READ) as third:
+            share = relayed_share(c, [first, second, third])
+            assert share < 0.05, share
+    c.execute(1, "DROP DATABASE other")
+
+
+@test
+def interrupted_sessions_leave_no_replies_to_others(c):
+    """Each session checks its own large row, while timeouts end its links at any point."""
+    c.execute(1, "INSERT INTO t SELECT k, k, (SELECT string_agg(md5(k || ' ' || i), '')"
+              " FROM generate_series(1, 2000) i) FROM generate_series(20, 29) k")
+    bodies = dict(c.execute(THERE, "SELECT id, body FROM t WHERE id BETWEEN 20 AND 29"))
+
+    def count_timeouts(key):
+        sql, count = f"SELECT body FROM t WHERE id = {key}", 0
+        with c.connect(1) as connection:
+            connection.execute(EAGER)
+            for ms in [1, 0, 2, 0, 4, 0, 8, 0] * 5:
+                try:
+                    connection.send(f"SET LOCAL statement_timeout = {ms}; {sql}")
+                    assert connection.result(30)[0][0] == bodies[key]
+                except Error as error:
+                    equal(error.sqlstate, "57014")
+                    count += 1
+        return count
+
+    with concurrent.futures.ThreadPoolExecutor(len(bodies)) as threads:
+        assert sum(threads.map(count_timeouts, bodies)) > 0
+    c.execute(1, "DELETE FROM t WHERE id BETWEEN 20 AND 29")
+
+
+@test
+def busy_lanes_yield_to_relayed_transactions(c):
+    with Load(c, [1] * 2 * BRANCHES_MAX, READ) as load, Sessions(c) as s:
+        load.advance(2 * THRESHOLD)
+        for _ in range(BRANCHES_MAX - 2):  # all but the reserve, and one for the load
+            s.on(3, "BEGIN; SELECT ctid FROM t")
+        load.advance()
 
 
 @test

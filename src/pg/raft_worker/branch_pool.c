@@ -9,8 +9,10 @@
  * admitted last had at least k, and now has more. Such a chain of waits cannot be a cycle. The
  * reserve is a quarter of the pool at most.
  *
- * A process with a lane takes its links from its channels, under the same rule. It loses the lane if
- * it is idle and a relayed link can get no other process.
+ * A process with a lane takes its links from its channel, under the same rule. The lanes of one node
+ * and database are a *share*. Lanes leave the reserve and a few more processes to the relay. Beyond
+ * that, a new lane replaces an unused one or one of a larger share, so busy shares become equal.
+ * Relayed links that wait too long end lanes too.
  *
  * Invariants:
  * 1. A process gets a link only after it has finished the previous one, and never after it has been
@@ -28,9 +30,13 @@
 
 #include <signal.h>
 
-#define LANES_PERCENT 75 /* of the pool */
+#define RELAY_DIVISOR 16 /* the part of the pool that gets no lanes, apart from the reserve */
 #define IDLE_MS 10000
-#define ROLLBACK_MS 20 /* so long, waiting for a rollback is cheaper than starting a process */
+#define LANE_IDLE_MS 60000
+#define LANE_UNUSED_MS 500 /* from then on, any link that lacks a process may end the lane */
+#define OVERDUE_MS 40	   /* less than any link's timeout */
+#define CONTENDED_MS 200   /* after a relayed link was overdue */
+#define ROLLBACK_MS 20	   /* so long, waiting for a rollback is cheaper than starting a process */
 
 struct PooledBranch
 {
@@ -38,6 +44,7 @@ struct PooledBranch
 	BranchSlot *slot;
 	Oid database;
 	void *owner; /* NULL: it has no link */
+	int share;	 /* the number of lanes in its share; 0: it has no lane, or is retired */
 	uint64 released_ms;
 	uint64 awaited_in_pass; /* a waiting link of this pass counts on this process or its slot */
 };
@@ -46,7 +53,8 @@ static PooledBranch *pool = NULL; /* process life; numbered like the shared slot
 static int pool_end = 0;		  /* the slots from here on are free */
 static uint64 pass = 0;
 static uint64 pass_ms;
-static bool is_full; /* a link of this pass must wait for another link to end */
+static uint64 overdue_ms = 0; /* when a relayed link was last found to be overdue */
+static uint64 relayed_ms = 0; /* when one last got a branch */
 
 static bool has_finished(const PooledBranch *branch)
 {
@@ -89,9 +97,77 @@ static void interrupt_branch(const PooledBranch *branch)
 		(void) kill(pid, SIGUSR2);
 }
 
+/* ---- shares ---- */
+
+/* Returns the new size. */
+static int resize_share(NdNodeId node, Oid database, int change)
+{
+	int size = change;
+
+	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
+		if (branch->share > 0 && branch->database == database && branch->slot->node == node)
+			size = branch->share += change;
+	return size;
+}
+
+static void retire_lane(PooledBranch *branch)
+{
+	if (branch->share == 0)
+		return;
+	lanes_retire(branch->slot, false);
+	(void) resize_share(branch->slot->node, branch->database, -1);
+	branch->share = 0;
+	wake_branch(branch);
+}
+
+/* Retire an unused lane, or else one of the largest share if that has at least this size. */
+static bool retire_any_lane(int share_min)
+{
+	PooledBranch *best = NULL;
+	int best_weight = 0;
+
+	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
+	{
+		bool is_idle = branch->share > 0 && has_finished(branch);
+		bool is_unused = is_idle && pass_ms >= branch->released_ms + LANE_UNUSED_MS;
+		int weight = is_unused ? INT_MAX : 2 * branch->share + is_idle;
+
+		if ((!is_unused && branch->share < share_min) || weight < best_weight ||
+			(best != NULL && weight == best_weight && branch->released_ms >= best->released_ms))
+			continue;
+		best = branch;
+		best_weight = weight;
+	}
+	if (best != NULL)
+		retire_lane(best);
+	return best != NULL;
+}
+
+bool branch_pool_grant_lane(NdNodeId node, Oid database)
+{
+	int size = worker_slots_branches_max();
+	int room = size - link_reserved_branches() - Max(size / RELAY_DIVISOR, 1);
+	int new_share = resize_share(node, database, 0) + 1;
+	int relayed_count = 0;
+
+	for (const PooledBranch *branch = pool; branch < pool + pool_end; branch++)
+	{
+		room -= branch->share > 0;
+		relayed_count += branch->handle != NULL && branch->share == 0;
+	}
+	/* A contended relay counts as a share, and gives up nothing while its queue stands still. */
+	if (pass_ms < overdue_ms + CONTENDED_MS &&
+		(relayed_count <= new_share || pass_ms >= relayed_ms + OVERDUE_MS))
+		room = 0;
+	return room > 0 || retire_any_lane(new_share + 1);
+}
+
+/* ---- assigning ---- */
+
 static void dismiss_branch(PooledBranch *branch)
 {
-	if (!lanes_revoke(branch->slot))
+	retire_lane(branch);
+	if (!has_finished(branch))
 		return;
 	pg_atomic_write_u32(&branch->slot->must_exit, 1);
 	wake_branch(branch);
@@ -110,7 +186,7 @@ static bool start_branch(int number, Oid database)
 	pg_atomic_init_u32(&slot->pid, 0);
 	pg_atomic_init_u32(&slot->exited, 0);
 	SpinLockInit(&slot->lock);
-	slot->is_direct = false;
+	slot->is_direct = slot->takes_links = false;
 	slot->lane = 0;
 	pool[number] = (PooledBranch){.slot = slot, .database = database};
 	if (!worker_start_with(WORKER_BRANCH, database, &number, sizeof(number), &pool[number].handle))
@@ -119,27 +195,29 @@ static bool start_branch(int number, Oid database)
 	return true;
 }
 
-/* Free a slot for a waiting link, unless one is about to become free. */
-static void make_room(void)
+/* Free a slot for a waiting link, unless one is about to become free. Returns false if none is. */
+static bool make_room(void)
 {
 	PooledBranch *oldest = NULL;
 
 	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
 	{
-		if (branch->handle == NULL || branch->owner != NULL || branch->awaited_in_pass == pass)
+		if (branch->handle == NULL || branch->owner != NULL || branch->share > 0 ||
+			branch->awaited_in_pass == pass)
 			continue;
 		if (is_leaving(branch))
 		{
 			branch->awaited_in_pass = pass;
-			return;
+			return true;
 		}
 		if (has_finished(branch) && (oldest == NULL || branch->released_ms < oldest->released_ms))
 			oldest = branch;
 	}
 	if (oldest == NULL)
-		return;
+		return false;
 	oldest->awaited_in_pass = pass;
 	dismiss_branch(oldest);
+	return true;
 }
 
 static bool has_lane(const PooledBranch *branch)
@@ -156,30 +234,24 @@ static PooledBranch *find_lane(NdNodeId node, const LinkOpen *open)
 	return NULL;
 }
 
-static PooledBranch *find_branch(Oid database, bool is_for_lane)
+/* If this returns NULL, *is_full says that no process is about to become free. */
+static PooledBranch *find_branch(Oid database, bool *is_full)
 {
-	PooledBranch *of_lane = NULL;
 	PooledBranch *rolling_back = NULL;
 	int number = 0;
 
 	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
 	{
 		if (branch->handle == NULL || branch->owner != NULL || branch->database != database ||
-			is_leaving(branch))
+			branch->share > 0 || is_leaving(branch))
 			continue;
-		if (has_lane(branch))
-		{
-			if (has_finished(branch) &&
-				(of_lane == NULL || branch->slot->lane > of_lane->slot->lane))
-				of_lane = branch;
-			continue;
-		}
 		if (has_finished(branch))
 			return branch;
 		if (branch->awaited_in_pass != pass && pass_ms < branch->released_ms + ROLLBACK_MS)
 			rolling_back = branch;
 	}
-	if (rolling_back != NULL && !is_for_lane)
+	*is_full = false;
+	if (rolling_back != NULL)
 	{
 		rolling_back->awaited_in_pass = pass;
 		return NULL;
@@ -189,27 +261,44 @@ static PooledBranch *find_branch(Oid database, bool is_for_lane)
 	if (number < worker_slots_branches_max() && !database_workers->starved &&
 		start_branch(number, database))
 		return &pool[number];
-	if (is_for_lane)
-		return NULL;
-	if (of_lane != NULL && lanes_revoke(of_lane->slot))
-		return of_lane;
-	is_full = true;
-	make_room();
+	*is_full = !make_room();
 	return NULL;
 }
 
-static PooledBranch *find_branch_for_lane(NdNodeId node, const LinkOpen *open)
+/* An overdue link takes any idle process, even if a busy share is larger. */
+static bool retire_idle_lane(void)
 {
-	PooledBranch *branch = find_lane(node, open);
-	int count = 0;
+	PooledBranch *best = NULL;
 
+	for (PooledBranch *branch = pool; branch < pool + pool_end; branch++)
+		if (branch->share > 0 && has_finished(branch) &&
+			(best == NULL || branch->share >= best->share))
+			best = branch;
+	if (best != NULL)
+		retire_lane(best);
+	return best != NULL;
+}
+
+/* Returns NULL, and counts no open branch, if the link must wait. */
+static PooledBranch *admit_link(const LinkOpen *open, uint32 other_branches, uint64 opened_ms)
+{
+	bool is_admitted = link_admit(other_branches);
+	bool is_full = true;
+	PooledBranch *branch = is_admitted ? find_branch(open->database, &is_full) : NULL;
+
+	if (branch == NULL && is_admitted && is_full && retire_any_lane(INT_MAX))
+		branch = find_branch(open->database, &is_full);
 	if (branch != NULL)
-		return lanes_revoke(branch->slot) ? branch : NULL;
-	for (int i = 0; i < pool_end; i++)
-		count += has_lane(&pool[i]);
-	return count < worker_slots_branches_max() * LANES_PERCENT / 100
-			   ? find_branch(open->database, true)
-			   : NULL;
+		return branch;
+	if (is_admitted)
+		(void) pg_atomic_fetch_sub_u32(&link_shared->open_branches, 1);
+	if (is_full && open->lane == 0 && pass_ms >= Max(opened_ms, overdue_ms) + OVERDUE_MS)
+	{
+		overdue_ms = pass_ms;
+		if (!retire_idle_lane())
+			(void) retire_any_lane(1);
+	}
+	return NULL;
 }
 
 void branch_pool_begin_pass(uint64 now_ms)
@@ -219,31 +308,19 @@ void branch_pool_begin_pass(uint64 now_ms)
 									  worker_slots_branches_max() * sizeof(PooledBranch));
 	pass++;
 	pass_ms = now_ms;
-	is_full = false;
-}
-
-void branch_pool_end_pass(void)
-{
-	pg_atomic_write_u32(&link_shared->pool_is_full, is_full);
 }
 
 PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open,
-								 uint32 other_branches, void *owner)
+								 uint32 other_branches, uint64 opened_ms, void *owner)
 {
-	PooledBranch *branch;
+	PooledBranch *branch = admit_link(open, other_branches, opened_ms);
 
-	if (!link_admit(other_branches))
-	{
-		is_full = true;
-		return NULL;
-	}
-	branch =
-		open->lane != 0 ? find_branch_for_lane(node, open) : find_branch(open->database, false);
 	if (branch == NULL)
-	{
-		(void) pg_atomic_fetch_sub_u32(&link_shared->open_branches, 1);
 		return NULL;
-	}
+	if (open->lane != 0)
+		branch->share = resize_share(node, open->database, 1);
+	else
+		relayed_ms = pass_ms;
 	branch->owner = owner;
 	branch->slot->node = node;
 	branch->slot->coordinator_pid = open->pid;
@@ -271,11 +348,6 @@ void branch_pool_release(PooledBranch *branch, uint64 now_ms)
 }
 
 /* ---- branches of lanes ---- */
-
-bool branch_pool_has_lane(NdNodeId node, const LinkOpen *open)
-{
-	return find_lane(node, open) != NULL;
-}
 
 bool branch_pool_next_direct(DirectLinkScan *scan)
 {
@@ -345,6 +417,8 @@ bool branch_pool_reap(uint64 now_ms, void (*lose)(void *owner))
 			continue;
 		stopped = pg_atomic_read_u32(&branch->slot->pid) == 0 &&
 				  GetBackgroundWorkerPid(branch->handle, &pid) == BGWH_STOPPED;
+		if (stopped || is_leaving(branch) || !branch->slot->takes_links)
+			retire_lane(branch);
 		if (has_lane(branch) && follow_lane(branch, stopped, now_ms))
 			continue;
 		if (branch->owner != NULL && (stopped || is_leaving(branch)))
@@ -358,7 +432,8 @@ bool branch_pool_reap(uint64 now_ms, void (*lose)(void *owner))
 			continue;
 		else if (!has_finished(branch))
 			interrupt_branch(branch); /* a user's function may have caught the last cancel */
-		else if (slot_wanted || now_ms >= branch->released_ms + IDLE_MS)
+		else if (slot_wanted ||
+				 now_ms >= branch->released_ms + (branch->share > 0 ? LANE_IDLE_MS : IDLE_MS))
 			dismiss_branch(branch);
 	}
 	while (pool_end > 0 && pool[pool_end - 1].handle == NULL)

@@ -10,10 +10,9 @@ typedef struct PooledBranch PooledBranch;
 
 /* Call this before offering the waiting links to branch_pool_assign(), oldest first. */
 extern void branch_pool_begin_pass(uint64 now_ms);
-extern void branch_pool_end_pass(void);
 /* Give a link a branch. Returns NULL if the link must wait. `owner` is for branch_pool_reap(). */
 extern PooledBranch *branch_pool_assign(NdNodeId node, uint64 link, const LinkOpen *open,
-										uint32 other_branches, void *owner);
+										uint32 other_branches, uint64 opened_ms, void *owner);
 /* The branch's port, or -1 if its process is not running. */
 extern int branch_pool_port(const PooledBranch *branch);
 extern void branch_pool_cancel(PooledBranch *branch, uint32 message);
@@ -36,7 +35,8 @@ typedef struct DirectLinkScan
 	uint64 opened_ms;
 } DirectLinkScan;
 
-extern bool branch_pool_has_lane(NdNodeId node, const LinkOpen *open);
+/* In a pass: whether a link may get a branch for a new lane. This may end another lane. */
+extern bool branch_pool_grant_lane(NdNodeId node, Oid database);
 extern bool branch_pool_next_direct(DirectLinkScan *scan);
 /* Make the branch of such a link roll back, if there is one. */
 extern void branch_pool_end_direct(NdNodeId node, uint64 link);

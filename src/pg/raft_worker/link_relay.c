@@ -20,6 +20,7 @@
 #include "link_relay.h"
 
 #include "branch_pool.h"
+#include "lane_keeper.h"
 #include "lane_peers.h"
 #include "node/conflicts.h"
 #include "node/messages.h"
@@ -336,7 +337,7 @@ static bool accept_link(const LinkKey *key, const LinkRecord *record, const uint
 {
 	RelayLink *link;
 
-	if ((record->len != sizeof(LinkOpen) && record->len != offsetof(LinkOpen, lane)) ||
+	if ((record->len != sizeof(LinkOpen) && record->len != offsetof(LinkOpen, purpose)) ||
 		!link_can_serve())
 		return false;
 	link = add_link(key);
@@ -352,7 +353,11 @@ static bool accept_link(const LinkKey *key, const LinkRecord *record, const uint
 	}
 	if (link->branch != NULL)
 		return true;
-	dlist_push_tail(&waiting, &link->waiting_node);
+	/* A new lane shortens the queue, because its node's sessions then wait for it instead. */
+	if (link->open.lane != 0)
+		dlist_push_head(&waiting, &link->waiting_node);
+	else
+		dlist_push_tail(&waiting, &link->waiting_node);
 	assigns = true;
 	if (link->open.purpose == LINK_RESUMES)
 		lose_link(link, LINK_LOST);
@@ -368,7 +373,7 @@ static void receive_for_unknown_link(Peer *peer, const LinkKey *key, const LinkR
 						  .from_branch = (uint8) key->at_branch};
 
 	if ((record->kind == LINK_OPEN && key->at_branch && accept_link(key, record, payload)) ||
-		(record->kind == LINK_INQUIRE && lanes_have_link(peer->id, record->id)))
+		(record->kind == LINK_INQUIRE && lanes_have_link(record->id)))
 		return;
 	if (record->kind != LINK_CLOSE)
 		enqueue_record(&peer->queue, &refusal, NULL);
@@ -443,21 +448,22 @@ static void assign_branches(void)
 	dlist_foreach_modify (iter, &waiting)
 	{
 		RelayLink *link = dlist_container(RelayLink, waiting_node, iter.cur);
+		bool is_refused =
+			link->open.lane != 0 && !branch_pool_grant_lane(link->key.peer, link->open.database);
 
-		link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open,
-										  link->other_branches, link);
+		if (!is_refused)
+			link->branch = branch_pool_assign(link->key.peer, link->key.id, &link->open,
+											  link->other_branches, link->opened_ms, link);
 		if (link->branch != NULL)
 		{
 			dlist_delete(&link->waiting_node);
 			if (link->canceled != 0)
 				branch_pool_cancel(link->branch, link->canceled);
 		}
-		else if (clock_ms >= link->opened_ms + link->open.timeout_ms ||
-				 (link->open.lane != 0 && !branch_pool_has_lane(link->key.peer, &link->open)))
+		else if (is_refused || clock_ms >= link->opened_ms + link->open.timeout_ms)
 			lose_link(link, LINK_NO_BRANCH);
 	}
 	pg_atomic_write_u32(&link_shared->links_wait, !dlist_is_empty(&waiting));
-	branch_pool_end_pass();
 	assigns = false;
 	assigned_ms = clock_ms;
 }
@@ -519,6 +525,7 @@ void link_relay_turn(uint64 now_ms)
 	dlist_iter iter;
 
 	link_port_visit_written(read_port);
+	lane_keeper_turn(now_ms);
 	if ((active || publish_ms != 0) && now_ms >= publish_ms)
 	{
 		publish_ms = now_ms + TICK_MS;
@@ -538,7 +545,7 @@ void link_relay_turn(uint64 now_ms)
 	}
 	else if (pool_changed)
 		(void) branch_pool_reap(clock_ms, lose_link_of_branch);
-	if ((!dlist_is_empty(&waiting) || pg_atomic_read_u32(&link_shared->pool_is_full) != 0) &&
+	if ((assigns || pg_atomic_read_u32(&link_shared->links_wait) != 0) &&
 		(assigns || pool_changed || clock_ms >= assigned_ms + TICK_MS))
 		assign_branches();
 	deliver_backlog();
@@ -569,5 +576,6 @@ void link_relay_start(void)
 		AllocSetContextCreate(TopMemoryContext, "nodedb link relay", ALLOCSET_DEFAULT_SIZES);
 	links =
 		hash_table_create("nodedb links", 64, sizeof(LinkKey), sizeof(RelayLink), relay_context);
+	lane_keeper_start();
 	node_message_set_handler(rw.node, WIRE_SERVICE_BRANCHES, receive_message, NULL);
 }

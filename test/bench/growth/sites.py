@@ -2,8 +2,6 @@
 import collections
 import contextlib
 import os
-import pathlib
-import signal
 from typing import Iterator, Sequence
 
 import cluster
@@ -59,21 +57,6 @@ def nodedb(count: int) -> Iterator[list[cluster.Server]]:
         for server in c.servers.values():
             execute(server, [VACUUM])
         yield list(c.servers.values())
-
-
-@contextlib.contextmanager
-def early_channels(servers: list[cluster.Server]) -> Iterator[None]:
-    """Connect at once the channels that long sessions would have. Plain servers ignore this."""
-    def reload(server: cluster.Server, text: str) -> None:
-        paths[server].write_text(text)
-        os.kill(server.pid(), signal.SIGHUP)
-    paths = {server: pathlib.Path(server.data, "postgresql.conf") for server in servers}
-    usual = {server: path.read_text() for server, path in paths.items()}
-    for server, text in usual.items():
-        reload(server, text + "\nnodedb.debug_channel_threshold = 0\n")
-    yield
-    for server, text in usual.items():
-        reload(server, text)
 
 
 def count_requests(servers: list[cluster.Server]) -> collections.Counter[str]:

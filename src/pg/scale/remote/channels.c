@@ -1,10 +1,12 @@
 /*
  * channels.c: the channels of a backend or a branch (channels.h).
  *
- * A WaitEventSet cannot forget a socket, so the channels are in an epoll set of their own.
+ * Sessions wait with poll(). If a lane's socket were in their epoll sets, the kernel would visit all
+ * these sets for each packet.
  */
 #include "channels.h"
 
+#include "lane_sockets.h"
 #include "state/worker/libraries.h"
 #include "util/latch_sleep.h"
 
@@ -12,203 +14,202 @@
 #include "utils/memutils.h"
 
 #include <dlfcn.h>
-#include <sys/epoll.h>
+#include <poll.h>
 
-#define CHANNELS_MAX 160
-#define CHANNELS_PER_PEER_MAX 8 /* of a coordinator */
-#define FILES_DIVISOR 6			/* half of the descriptors that PostgreSQL leaves to extensions */
 #define CONNECT_POLL_MS 50
-#define EVENTS_MAX 16
+#define SOCKET_POSITION 2 /* in wait_set */
 
 static const ChannelOps *ops = NULL;
-static int epoll_fd = -1;
-static WaitEventSet *wait_set = NULL; /* process life */
-static Channel channels[CHANNELS_MAX];
-static Channel *channels_end = channels; /* the entries from here on have never been used */
 static char last_batch[CHANNEL_BATCH_BYTES];
 static int last_batch_len;
-static Channel *unread = NULL; /* last_batch is this channel's next one */
+
+static Channel own;
+static ChannelSocket *own_socket;
+static int own_fd;
+static WaitEventSet *wait_set = NULL; /* while a branch's channel is connected */
+static bool has_unread = false;		  /* last_batch is its next one */
+
+static Channel shared[LINKS_PER_PROCESS_MAX];
+static Channel *shared_end =
+	shared; /* the entries before this have buffers, for the process's life */
 
 /* load_external_function() would make each parallel worker of the session load the library too. */
-static bool start_up(void)
+static bool load_ops(void)
 {
-	WaitEventSet *set;
 	void *library;
 
-	if (wait_set != NULL)
-		return true;
 	if (ops == NULL &&
 		(library = dlopen(libraries_lasting_path("nodedb_worker"), RTLD_NOW)) != NULL)
 		ops = dlsym(library, CHANNEL_OPS);
-	if (epoll_fd < 0 && (epoll_fd = epoll_create1(EPOLL_CLOEXEC)) >= 0)
-		ReserveExternalFD();
-	if (ops == NULL || epoll_fd < 0)
-		return false;
-	set = pg_wait_event_set(3);
-	AddWaitEventToSet(set, WL_LATCH_SET, PGINVALID_SOCKET, MyLatch, NULL);
-	AddWaitEventToSet(set, WL_EXIT_ON_PM_DEATH, PGINVALID_SOCKET, NULL, NULL);
-	AddWaitEventToSet(set, WL_SOCKET_READABLE, epoll_fd, NULL, NULL);
-	wait_set = set;
-	return true;
+	return ops != NULL;
 }
 
-void channels_close(Channel *channel)
+/* ---- the own channel ---- */
+
+void channels_close_own(void)
 {
-	if (channel->socket == NULL)
+	if (!own.is_open)
 		return;
-	if (channel->watched != 0)
-		(void) epoll_ctl(epoll_fd, EPOLL_CTL_DEL, channel->fd, NULL);
-	ops->close(channel->socket);
+	if (wait_set != NULL)
+		FreeWaitEventSet(wait_set);
+	wait_set = NULL;
+	ops->close(own_socket);
 	ReleaseExternalFD();
-	channel->socket = NULL;
-	if (unread == channel)
-		unread = NULL;
+	own.is_open = has_unread = false;
 }
 
-void channels_close_all(void)
-{
-	for (Channel *channel = channels; channel < channels_end; channel++)
-		channels_close(channel);
-}
-
-/* The rest of a blocked batch is gone once its link has released the channel. */
-bool channels_is_open(Channel *channel)
-{
-	if (channel->socket != NULL &&
-		(channel->epoch != pg_atomic_read_u32(&channel->peer->channel_epoch) ||
-		 (channel->blocked_len > 0 && !channel->is_held)))
-		channels_close(channel);
-	return channel->socket != NULL;
-}
-
-static void watch_channel(Channel *channel, uint32 events)
-{
-	struct epoll_event event = {.events = events, .data.ptr = channel};
-	int change = events == 0 ? EPOLL_CTL_DEL : EPOLL_CTL_MOD;
-
-	if (events == channel->watched)
-		return;
-	if (epoll_ctl(epoll_fd, channel->watched == 0 ? EPOLL_CTL_ADD : change, channel->fd, &event) ==
-		0)
-		channel->watched = events;
-	else
-		channels_close(channel);
-}
-
-/* ---- opening ---- */
-
-static void make_room_for_lane(const LanePeer *peer, int lane)
-{
-	Channel *oldest = NULL;
-	int count = 0;
-
-	for (Channel *channel = channels; channel < channels_end; channel++)
-	{
-		if (channel->peer != peer || channel->is_held)
-			continue;
-		if (channel->lane == lane)
-			channels_close(channel);
-		if (!channels_is_open(channel))
-			continue;
-		count++;
-		if (oldest == NULL || channel->last_link < oldest->last_link)
-			oldest = channel;
-	}
-	if (count >= CHANNELS_PER_PEER_MAX)
-		channels_close(oldest);
-}
-
-static Channel *find_free_entry(void)
-{
-	for (Channel *channel = channels; channel < channels_end; channel++)
-		if (!channel->is_held && !channels_is_open(channel))
-			return channel;
-	return channels_end - channels < Min(CHANNELS_MAX, max_safe_fds / FILES_DIVISOR)
-			   ? channels_end++
-			   : NULL;
-}
-
-Channel *channels_prepare(NdNodeId node, int lane, const ChannelSecret *secret)
+Channel *channels_prepare(NdNodeId node, const ChannelSecret *secret)
 {
 	LanePeer *peer = lanes_find_peer(node);
 	uint32 epoch = peer != NULL ? pg_atomic_read_u32(&peer->channel_epoch) : 0;
-	Channel *channel;
 
+	channels_close_own();
 	pg_read_barrier();
-	if (epoch == 0 || pg_atomic_read_u32(&peer->node) != node)
+	if (epoch == 0 || pg_atomic_read_u32(&peer->node) != node || !load_ops() ||
+		!AcquireExternalFD())
 		return NULL;
-	if (lane != 0)
-		make_room_for_lane(peer, lane);
-	if ((channel = find_free_entry()) == NULL || !start_up() || !AcquireExternalFD())
-		return NULL;
-	*channel = (Channel){
-		.socket = ops->prepare(&peer->route, secret), .peer = peer, .lane = lane, .epoch = epoch};
+	own_socket = ops->prepare(&peer->route, secret);
+	own = (Channel){.peer = peer, .epoch = epoch, .is_open = own_socket != NULL};
 	pg_read_barrier(); /* the next look at the epoch reveals a route that was being changed */
-	channel->is_held = channel->socket != NULL;
-	if (channel->is_held)
-		return channel;
-	ReleaseExternalFD();
-	return NULL;
+	if (!own.is_open)
+		ReleaseExternalFD();
+	return channels_own();
 }
 
-bool channels_connect(Channel *channel, uint32 wait_event)
+static void poll_sockets(struct pollfd *sockets, long count, long ms, uint32 wait_event)
 {
-	ChannelStep step;
+	pgstat_report_wait_start(wait_event);
+	(void) poll(sockets, count, (int) ms);
+	pgstat_report_wait_end();
+}
 
-	watch_channel(channel, 0); /* the descriptor may change */
-	if (!channels_is_open(channel))
-		return false;
-	step = ops->connect(channel->socket, &channel->fd);
+bool channels_connect(uint32 wait_event)
+{
+	ChannelStep step = channels_is_open(&own) ? ops->connect(own_socket, &own_fd) : CHANNEL_FAILED;
+	struct pollfd awaited = {.fd = own_fd, .events = step == CHANNEL_WRITES ? POLLOUT : POLLIN};
+
 	if (step == CHANNEL_FAILED)
-		channels_close(channel);
-	else
-		watch_channel(channel, step == CHANNEL_WRITES ? EPOLLOUT : EPOLLIN);
-	if (step == CHANNEL_READS || step == CHANNEL_WRITES)
-		channels_wait(CONNECT_POLL_MS, wait_event);
+		channels_close_own();
+	else if (step != CHANNEL_READY)
+		poll_sockets(&awaited, 1, CONNECT_POLL_MS, wait_event);
+	else if (MyBackendType != B_BACKEND)
+	{
+		wait_set = pg_wait_event_set(SOCKET_POSITION + 1);
+		AddWaitEventToSet(wait_set, WL_LATCH_SET, PGINVALID_SOCKET, MyLatch, NULL);
+		AddWaitEventToSet(wait_set, WL_EXIT_ON_PM_DEATH, PGINVALID_SOCKET, NULL, NULL);
+		AddWaitEventToSet(wait_set, WL_SOCKET_READABLE, own_fd, NULL, NULL);
+	}
 	return step == CHANNEL_READY;
 }
 
-/* Low lanes come first, so that the branches of the others stay idle and exit. */
-Channel *channels_claim(LanePeer *peer)
+bool channels_share(Lane *lane, Oid database)
 {
-	for (;;)
-	{
-		Channel *best = NULL;
-		uint64 id;
+	if (!channels_is_open(&own) || !ops->export_traffic(own_socket, &lane->traffic) ||
+		!lane_sockets_deposit(ops, lane, own_fd))
+		return false;
+	lanes_set_target(lane, lanes_make_target(own.epoch, database));
+	return true;
+}
 
-		for (Channel *channel = channels; channel < channels_end; channel++)
-			if (channel->peer == peer && channels_is_open(channel) &&
-				(best == NULL || channel->lane < best->lane) &&
-				pg_atomic_read_u64(&peer->lanes[channel->lane]) == 0)
-				best = channel;
-		if (best == NULL)
-			return NULL;
-		if ((id = lanes_claim(peer, best->lane)) == 0)
-			continue;
-		best->last_link = id;
-		best->is_held = true;
-		return best;
+Channel *channels_own(void)
+{
+	return channels_is_open(&own) ? &own : NULL;
+}
+
+void channels_unread(void)
+{
+	has_unread = true;
+}
+
+void channels_wait(long ms, uint32 wait_event)
+{
+	WaitEvent event;
+
+	if (wait_set == NULL || own.is_readable)
+	{
+		latch_wait(ms, wait_event);
+		return;
+	}
+	ModifyWaitEvent(wait_set, SOCKET_POSITION,
+					WL_SOCKET_READABLE | (own.blocked_len > 0 ? WL_SOCKET_WRITEABLE : 0), NULL);
+	if (WaitEventSetWait(wait_set, ms, &event, 1, wait_event) == 0)
+		return;
+	if (event.pos == SOCKET_POSITION)
+		own.is_readable = true;
+	else
+		ResetLatch(MyLatch);
+}
+
+/* ---- shared channels ---- */
+
+Channel *channels_hold(LanePeer *peer, Lane *lane)
+{
+	Channel *channel = shared;
+	int fd = load_ops() ? lane_sockets_get(ops, lane) : -1;
+
+	if (fd < 0)
+		return NULL;
+	while (channel->is_held)
+		channel++;
+	if (channel == shared_end)
+	{
+		channel->records = MemoryContextAlloc(TopMemoryContext, sizeof(TlsRecords));
+		shared_end++;
+	}
+	*channel = (Channel){.lane = lane,
+						 .records = channel->records,
+						 .peer = peer,
+						 .epoch = lanes_target_epoch(lanes_target_of(lane)),
+						 .is_open = true,
+						 .is_held = true};
+	channel->records->traffic = &lane->traffic;
+	channel->records->fd = fd;
+	channel->records->unsent_len = channel->records->unread_len = 0;
+	return channel;
+}
+
+void channels_wait_for_shared(long ms, uint32 wait_event)
+{
+	struct pollfd sockets[LINKS_PER_PROCESS_MAX];
+	long count = shared_end - shared;
+
+	for (int i = 0; i < count; i++)
+		sockets[i] = (struct pollfd){
+			.fd = shared[i].is_open && !shared[i].is_readable ? shared[i].records->fd : -1,
+			.events = shared[i].blocked_len > 0 ? POLLIN | POLLOUT : POLLIN};
+	poll_sockets(sockets, count, ms, wait_event);
+	for (int i = 0; i < count; i++)
+		shared[i].is_readable |= sockets[i].revents != 0;
+}
+
+/* ---- both ---- */
+
+void channels_close(Channel *channel)
+{
+	if (channel == &own)
+		channels_close_own();
+	else if (channel->is_open)
+	{
+		(void) shutdown(channel->records->fd, SHUT_RDWR);
+		lanes_set_target(channel->lane, 0);
+		channel->is_open = false;
 	}
 }
 
-Channel *channels_hold_readable(void)
+bool channels_is_open(Channel *channel)
 {
-	Channel *found = unread;
-
-	for (Channel *channel = channels; found == NULL && channel < channels_end; channel++)
-		if (channels_is_open(channel) && channel->is_readable)
-			found = channel;
-	if (found != NULL)
-		found->is_held = true;
-	return found;
+	if (channel->is_open && channel->epoch != pg_atomic_read_u32(&channel->peer->channel_epoch))
+		channels_close(channel);
+	return channel->is_open;
 }
 
 void channels_release(Channel *channel)
 {
-	channel->is_held = false;
+	if (channel->blocked_len > 0 || (channel != &own && channel->records->unread_len > 0))
+		channels_close(channel);
+	if (channel != &own)
+		channel->is_open = channel->is_held = false;
 }
-
-/* ---- batches ---- */
 
 bool channels_send(Channel *channel, const char *batch, int len)
 {
@@ -216,61 +217,29 @@ bool channels_send(Channel *channel, const char *batch, int len)
 
 	if (!channels_is_open(channel))
 		return false;
-	sent = ops->send(channel->socket, batch, len);
+	sent = channel == &own ? ops->send(own_socket, batch, len)
+						   : ops->send_shared(channel->records, batch, len);
 	channel->blocked_len = sent == len ? 0 : len;
-	if (sent < 0 && errno == EAGAIN)
-		watch_channel(channel, EPOLLIN | EPOLLOUT);
-	else if (sent != len)
+	if (sent != len && (sent >= 0 || errno != EAGAIN))
 		channels_close(channel);
 	return sent == len;
 }
 
 const char *channels_receive(Channel *channel, int *len)
 {
-	if (!channels_is_open(channel) || (unread != NULL ? unread != channel : !channel->is_readable))
+	if (!channels_is_open(channel) || (!has_unread && !channel->is_readable))
 		return NULL;
-	if (unread == NULL)
+	if (!has_unread)
 	{
-		last_batch_len = (int) ops->receive(channel->socket, last_batch, &channel->is_readable);
+		bool *has_more = &channel->is_readable;
+
+		last_batch_len =
+			(int) (channel == &own ? ops->receive(own_socket, last_batch, has_more)
+								   : ops->receive_shared(channel->records, last_batch, has_more));
 		if (last_batch_len == 0 || (last_batch_len < 0 && errno != EAGAIN))
 			channels_close(channel);
-		else
-			watch_channel(channel, channel->watched | EPOLLIN);
 	}
-	unread = NULL;
+	has_unread = false;
 	*len = last_batch_len;
-	return *len > 0 && channel->socket != NULL ? last_batch : NULL;
-}
-
-void channels_unread(Channel *channel)
-{
-	unread = channel;
-}
-
-static void note_events(void)
-{
-	struct epoll_event events[EVENTS_MAX];
-	int count = epoll_wait(epoll_fd, events, EVENTS_MAX, 0);
-
-	for (int i = 0; i < count; i++)
-	{
-		Channel *channel = events[i].data.ptr;
-
-		watch_channel(channel, channel->is_readable ? 0 : EPOLLIN);
-		channel->is_readable = true;
-	}
-}
-
-void channels_wait(long ms, uint32 wait_event)
-{
-	WaitEvent event;
-
-	if (wait_set == NULL)
-		latch_wait(ms, wait_event);
-	else if (WaitEventSetWait(wait_set, ms, &event, 1, wait_event) == 0)
-		return;
-	else if (event.events == WL_SOCKET_READABLE)
-		note_events();
-	else
-		ResetLatch(MyLatch);
+	return *len > 0 ? last_batch : NULL;
 }

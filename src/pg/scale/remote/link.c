@@ -108,18 +108,17 @@ void link__disconnect(Link *link)
 	}
 	link->announced = false;
 	link__release_channel(link);
-	if (link->direct.peer != NULL)
-		lanes_release(link->direct.peer, link->open.lane);
-	link->direct.peer = NULL;
+	link__release_lane(link);
 	if (link->loss == 0)
 		link->loss = LINK_LOST;
 }
 
 /* ---- parking ---- */
 
-/* This is a signal handler. It only writes to memory and sets a latch. */
+/* This is a signal handler. It only writes to memory, sets latches and shuts sockets down. */
 static void reclaim_spare_links(void)
 {
+	int saved_errno = errno;
 	dlist_iter iter;
 
 	if (!is_parked)
@@ -133,6 +132,7 @@ static void reclaim_spare_links(void)
 		link__disconnect(link);
 		link->was_reclaimed = true;
 	}
+	errno = saved_errno;
 }
 
 static void unpark_links(void)
@@ -310,11 +310,10 @@ static void read_records(void)
 
 static void wait_for_records(Link *link, uint64 ms)
 {
-	bool may_move = link->direct.channel != NULL && link->slot == NULL;
-
-	if (may_move)
-		link__note_wait(link);
-	channels_wait((long) Min(ms, may_move ? CHANNEL_POLL_MS : POLL_MS), link__wait_event);
+	if (link->direct.channel == NULL || link->slot != NULL)
+		channels_wait((long) Min(ms, POLL_MS), link__wait_event);
+	else if (!link__move_if_silent(link))
+		channels_wait_for_shared((long) Min(ms, CHANNEL_POLL_MS), link__wait_event);
 }
 
 bool link_is_lost(Link *link)
@@ -416,6 +415,20 @@ static uint32 count_branches(void)
 	return count;
 }
 
+bool link__has_others(void)
+{
+	dlist_iter iter;
+
+	dlist_foreach (iter, &links)
+	{
+		const Link *link = dlist_container(Link, node, iter.cur);
+
+		if (link->announced && link->loss == 0)
+			return true;
+	}
+	return false;
+}
+
 static void announce_link(Link *link, bool quiet)
 {
 	link->other_branches = link->is_urgent ? RAFT_MEMBERS_MAX : count_branches();
@@ -423,7 +436,7 @@ static void announce_link(Link *link, bool quiet)
 		link__choose_channel(link);
 	link->announced =
 		send_record(link, LINK_OPEN, link->other_branches, &link->open,
-					link->open.lane != 0 ? sizeof(LinkOpen) : offsetof(LinkOpen, lane), quiet);
+					link->open.lane != 0 ? sizeof(LinkOpen) : offsetof(LinkOpen, purpose), quiet);
 }
 
 static void send_message(Link *link, const char *data, Size len, bool quiet)
@@ -448,7 +461,7 @@ static void send_message(Link *link, const char *data, Size len, bool quiet)
 	if (link->slot != NULL || link->open.purpose == LINK_OFFERS_CHANNEL)
 		return;
 	if (link->open.lane == 0)
-		link__count_relayed(link);
+		link__count_relayed();
 	if (worker_own_kind() != WORKER_STATISTICS)
 		(void) pg_atomic_fetch_add_u64(&link_shared->requests, 1);
 }

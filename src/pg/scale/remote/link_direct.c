@@ -246,10 +246,10 @@ static bool take_batch(Link *link, const char *batch, int len)
 		return false;
 	if (record.id != link->id)
 	{
-		/* The session's next link has overtaken a LINK_CLOSE or a LINK_MOVE in the relay. */
+		/* The lane's next link has overtaken a LINK_CLOSE or a LINK_MOVE in the relay. */
 		if (record.kind == LINK_OPEN && link->slot != NULL)
 		{
-			channels_unread(link->direct.channel);
+			channels_unread();
 			note_close(link);
 		}
 	}
@@ -290,7 +290,7 @@ void link__read_channel(Link *link)
 		link__move(link);
 }
 
-void link__note_wait(Link *link)
+bool link__move_if_silent(Link *link)
 {
 	DirectLink *direct = &link->direct;
 	uint64 now_ms = monotonic_ms();
@@ -298,20 +298,19 @@ void link__note_wait(Link *link)
 	if (direct->waits_since_ms == 0)
 		direct->waits_since_ms = now_ms;
 	if (now_ms < direct->waits_since_ms + SILENCE_MS)
-		return;
+		return false;
 	channels_close(direct->channel);
 	link__move(link);
+	return true;
 }
 
 /* Records of earlier links are dropped. */
-static bool begin_link(BranchSlot *slot, Channel *channel)
+static bool begin_link(BranchSlot *slot, Channel *channel, const char *batch, int len)
 {
-	int len;
-	const char *batch = channels_receive(channel, &len);
 	LinkRecord record;
 	LinkOpen open;
 
-	if (batch == NULL || !parse_record(batch, len, &record) || record.kind != LINK_OPEN ||
+	if (!parse_record(batch, len, &record) || record.kind != LINK_OPEN ||
 		record.len != sizeof(open))
 		return false;
 	memcpy(&open, batch + sizeof(record), sizeof(open));
@@ -328,11 +327,19 @@ Link *link_accept(BranchSlot *slot)
 
 	while (pg_atomic_read_u32(&slot->assigned) == pg_atomic_read_u32(&slot->finished))
 	{
-		if ((channel = channels_hold_readable()) == NULL)
+		const char *batch;
+		int len;
+
+		if (!slot->takes_links)
+			channels_close_own();
+		if ((channel = channels_own()) == NULL || (batch = channels_receive(channel, &len)) == NULL)
+		{
+			if (channels_own() == NULL)
+				lanes_retire(slot, true);
 			return NULL;
-		if (begin_link(slot, channel))
+		}
+		if (begin_link(slot, channel, batch, len))
 			break;
-		channels_release(channel);
 		channel = NULL;
 	}
 	pg_read_barrier();
@@ -341,12 +348,14 @@ Link *link_accept(BranchSlot *slot)
 	link->direct.channel = channel;
 	if (channel != NULL)
 	{
-		channels_unread(channel);
+		channels_unread();
 		link__read_channel(link); /* before a LINK_MOVE, which relies on the count of records */
 	}
-	else if (slot->lane != 0)
-		link__answer_offer(link);
 	else
-		channels_close_all();
+	{
+		channels_close_own();
+		if (slot->lane != 0)
+			link__answer_offer(link);
+	}
 	return link;
 }

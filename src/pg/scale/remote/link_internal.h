@@ -20,7 +20,8 @@ typedef struct DirectLink
 	bool was_closed;	   /* the other end knows that the link has ended */
 	bool is_torn;		   /* a part of a batch was not handled */
 
-	LanePeer *peer; /* at the coordinator, like all that follow; set while it holds a lane */
+	Lane *lane; /* at the coordinator, like all that follow; set while the link holds it */
+	LanePeer *peer;
 	uint32 stream_epoch;
 	uint64 waits_since_ms; /* 0 after any progress */
 	bool has_answer;
@@ -56,6 +57,8 @@ struct Link
 extern uint32 link__wait_event;
 
 extern Link *link__add(NdNodeId peer, uint64 id);
+/* Whether any link of this process has asked for a branch, and is not lost. */
+extern bool link__has_others(void);
 /* End the link through the relay. This is safe in a signal handler. */
 extern void link__disconnect(Link *link);
 /* Returns false if the ring is full. */
@@ -72,8 +75,8 @@ extern void link__keep_record(Link *link, LinkRecord record, const void *payload
 extern bool link__flush(Link *link);
 /* Handle what has arrived, flush, and move the link if its channel has failed. */
 extern void link__read_channel(Link *link);
-/* The coordinator is about to wait for the channel. This moves a link that stays silent. */
-extern void link__note_wait(Link *link);
+/* The coordinator is about to wait for the channel. Returns true if it has waited too long. */
+extern bool link__move_if_silent(Link *link);
 /* The following do nothing if the link has no channel. */
 extern void link__move(Link *link);
 extern void link__follow_move(Link *link, uint32 received_count, uint32 first_repeated);
@@ -85,8 +88,9 @@ extern void link__release_channel(Link *link);
 
 /* Give a link that has sent nothing a channel and a new ID, if possible. Serves interrupts. */
 extern void link__choose_channel(Link *link);
+extern void link__release_lane(Link *link);
 /* Note a request for which there was no channel. */
-extern void link__count_relayed(const Link *link);
+extern void link__count_relayed(void);
 /* Serve a link with LINK_OFFERS_CHANNEL. */
 extern void link__answer_offer(Link *link);
 

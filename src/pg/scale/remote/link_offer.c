@@ -1,32 +1,36 @@
 /*
- * link_offer.c: decides when a session gets another channel, and connects it (link_internal.h).
+ * link_offer.c: finds a lane for a link, and connects another if all are in use (link_internal.h).
  *
- * The session claims a free lane, and opens a relayed link to the lane's branch. It sends the
+ * The session claims an unused lane, and opens a relayed link that asks for a branch. It sends the
  * ChannelSecret. The branch answers with one byte when it is ready to connect, and with another when
  * it has connected. A zero byte reports a failure.
  *
  * Invariants:
- * 1. A session makes one attempt at most for every nodedb_channel_threshold requests that it has
- *    sent to the node through the relay, so handshakes never dominate.
+ * 1. A session's first nodedb_channel_threshold requests use the relay, so that a short session does
+ *    not pay for loading OpenSSL.
  * 2. A failed attempt raises no error. It delays one statement by about ANSWER_MS + CONNECT_MS at
  *    most, and keeps the node's other sessions from trying for a while.
+ * 3. A session queues for a lane only if no lane can be added.
  */
 #include "link_internal.h"
 
-#include "shmem.h"
+#include "lane_sockets.h"
+#include "remote.h"
 #include "state/member/channel_threshold.h"
+#include "state/replica/replicas.h"
 #include "util/monotonic.h"
 
 #include "miscadmin.h"
 
-#define BRANCH_WAIT_MS 20 /* for the lane's branch to finish its last link */
+#define BRANCH_WAIT_MS 100
 #define ANSWER_MS 500
 #define CONNECT_MS 1000
 #define REFUSED_PAUSE_MS 200
+#define SLOW_PAUSE_MS 1000
 #define FAILED_PAUSE_MS 10000
+#define STALLED_MS 10000 /* how long a stalled queue is remembered */
 
-static int64
-	relayed_counts[RAFT_MEMBERS_MAX]; /* since the last attempt; numbered like lane_peers */
+static int64 relayed_count = 0;
 
 static bool connect_channel(Link *link, Channel *channel)
 {
@@ -34,7 +38,7 @@ static bool connect_channel(Link *link, Channel *channel)
 
 	while (channels_is_open(channel) && !link_was_lost(link) && monotonic_ms() < deadline_ms)
 	{
-		if (channels_connect(channel, link__wait_event))
+		if (channels_connect(link__wait_event))
 			return true;
 		CHECK_FOR_INTERRUPTS();
 	}
@@ -61,15 +65,11 @@ void link__answer_offer(Link *link)
 	while (link_receive(link, &offer, CONNECT_MS) == LINK_TIMED_OUT)
 		continue;
 	if (offer.len == sizeof(ChannelSecret))
-		channel = channels_prepare(link->peer, 0, (ChannelSecret *) offer.data);
+		channel = channels_prepare(link->peer, (ChannelSecret *) offer.data);
 	pfree(offer.data);
 	(void) send_answer(link, channel != NULL);
-	if (channel != NULL)
-	{
-		if (!send_answer(link, connect_channel(link, channel)))
-			channels_close(channel);
-		channels_release(channel);
-	}
+	if (channel != NULL && !send_answer(link, connect_channel(link, channel)))
+		channels_close(channel);
 	RESUME_CANCEL_INTERRUPTS();
 }
 
@@ -86,97 +86,130 @@ static int receive_answer(Link *link)
 	result = link_receive(link, &answer, ANSWER_MS);
 	is_good = answer.data[0] != 0;
 	pfree(answer.data);
-	if (result == LINK_TIMED_OUT)
-		return FAILED_PAUSE_MS;
-	return is_good ? 0 : REFUSED_PAUSE_MS;
+	if (result == LINK_WAS_REFUSED)
+		return REFUSED_PAUSE_MS;
+	return is_good ? 0 : SLOW_PAUSE_MS;
 }
 
-static bool make_offer(Link *link, Channel *channel, const ChannelSecret *secret)
+/* The result is that of receive_answer(). */
+static int make_offer(Link *link, Lane *lane)
 {
+	ChannelSecret secret;
+	Channel *channel;
 	int pause_ms;
 
-	link_send(link, (const char *) secret, sizeof(*secret));
+	if (!pg_strong_random(&secret, sizeof(secret)) ||
+		(channel = channels_prepare(link->peer, &secret)) == NULL)
+		return SLOW_PAUSE_MS;
+	link->open.purpose = LINK_OFFERS_CHANNEL;
+	link->open.lane = lane->id = link->id;
+	link_send(link, (const char *) &secret, sizeof(secret));
 	pause_ms = receive_answer(link);
 	if (pause_ms == 0)
 		pause_ms = connect_channel(link, channel) ? receive_answer(link) : FAILED_PAUSE_MS;
-	if (pause_ms != 0)
-		pg_atomic_write_u64(&channel->peer->retry_ms, monotonic_ms() + pause_ms);
-	return pause_ms == 0;
+	return pause_ms == 0 && !channels_share(lane, link->open.database) ? SLOW_PAUSE_MS : pause_ms;
 }
 
-static void hold_lane(Link *link, LanePeer *peer, int lane, uint64 id)
+static int connect_lane(NdNodeId node, Lane *lane)
 {
-	link->id = id;
-	link->open.lane = (uint16) lane;
-	link->direct.peer = peer;
-}
+	Link *offer = link_open(node, BRANCH_WAIT_MS, false);
+	volatile int pause_ms = 0;
 
-static bool claim_free_lane(Link *link, LanePeer *peer)
-{
-	for (int lane = 1; lane <= LANES_MAX; lane++)
-	{
-		uint64 id = lanes_claim(peer, lane);
-
-		if (id == 0)
-			continue;
-		hold_lane(link, peer, lane, id);
-		return true;
-	}
-	return false;
-}
-
-static void add_channel(NdNodeId node, LanePeer *peer)
-{
-	Link *link = link_open(node, BRANCH_WAIT_MS, false);
-	Channel *volatile channel = NULL;
-	volatile bool is_connected = false;
-	ChannelSecret secret;
-
-	link->open.purpose = LINK_OFFERS_CHANNEL;
 	PG_TRY();
 	{
-		if (claim_free_lane(link, peer) && pg_strong_random(&secret, sizeof(secret)))
-			channel = channels_prepare(node, link->open.lane, &secret);
-		is_connected = channel != NULL && make_offer(link, channel, &secret);
+		pause_ms = make_offer(offer, lane);
 	}
 	PG_FINALLY();
 	{
-		if (channel != NULL && !is_connected)
-			channels_close(channel);
-		if (channel != NULL)
-			channels_release(channel);
-		link_close(link);
+		channels_close_own();
+		link_close(offer);
 	}
 	PG_END_TRY();
+	return pause_ms;
+}
+
+void link__release_lane(Link *link)
+{
+	if (link->direct.lane != NULL)
+		lanes_release(link->direct.lane);
+	link->direct.lane = NULL;
+}
+
+/* Try to give the link a new lane. Returns false if there is no room for one. */
+static bool add_lane(Link *link, LanePeer *peer)
+{
+	pg_atomic_uint64 *full = &peer->full_until_ms[link->open.database % LANE_DATABASE_BUCKETS];
+	uint64 until_ms = pg_atomic_read_u64(full);
+	uint64 now_ms = monotonic_ms();
+	int pause_ms;
+
+	if (now_ms < pg_atomic_read_u64(&peer->retry_ms))
+		return until_ms == 0;
+	/* After a refusal, only one session asks again. */
+	if (now_ms < until_ms ||
+		(until_ms != 0 &&
+		 !pg_atomic_compare_exchange_u64(full, &until_ms, now_ms + REFUSED_PAUSE_MS)) ||
+		(link->direct.lane = lanes_claim_unused()) == NULL)
+		return false;
+	pause_ms = connect_lane(link->peer, link->direct.lane);
+	if (pause_ms == 0)
+	{
+		pg_atomic_write_u64(full, 0);
+		return true;
+	}
+	link__release_lane(link);
+	pg_atomic_write_u64(pause_ms == REFUSED_PAUSE_MS ? full : &peer->retry_ms,
+						monotonic_ms() + pause_ms);
+	return pause_ms != REFUSED_PAUSE_MS;
+}
+
+static void find_lane(Link *link, LanePeer *peer, LaneTarget target)
+{
+	uint64 began_ms;
+
+	if ((link->direct.lane = lanes_claim(target, lane_sockets_has)) != NULL ||
+		(link->direct.lane = lanes_claim(target, NULL)) != NULL || link->is_urgent ||
+		add_lane(link, peer))
+		return;
+	began_ms = monotonic_ms();
+	/* The lanes' holders may wait for a prefetched lock, but asking for it again costs messages. */
+	if (remote_on_full_node != NULL && began_ms < pg_atomic_read_u64(&peer->stalled_until_ms))
+		remote_on_full_node();
+	link->direct.lane = lanes_await(target, link__has_others(), link__wait_event);
+	if (monotonic_ms() < began_ms + link->open.timeout_ms)
+		return;
+	if (link->direct.lane == NULL)
+		pg_atomic_write_u64(&peer->stalled_until_ms, began_ms + STALLED_MS);
+	replicas_note_busy(link->peer); /* as after a refusal in the relay */
 }
 
 void link__choose_channel(Link *link)
 {
-	LanePeer *peer = lanes_find_peer(link->peer);
-	Channel *channel;
+	DirectLink *direct = &link->direct;
+	uint32 epoch;
 
-	if (peer == NULL || nodedb_channel_threshold < 0 || MyBackendType != B_BACKEND)
+	link__release_lane(link); /* an error may have interrupted an earlier call */
+	if (nodedb_channel_threshold < 0 || relayed_count < nodedb_channel_threshold ||
+		MyBackendType != B_BACKEND || (direct->peer = lanes_find_peer(link->peer)) == NULL)
 		return;
-	channel = channels_claim(peer);
-	if (channel == NULL && relayed_counts[peer - lane_peers] >= nodedb_channel_threshold &&
-		pg_atomic_read_u32(&peer->channel_epoch) != 0 &&
-		monotonic_ms() >= pg_atomic_read_u64(&peer->retry_ms))
+	epoch = pg_atomic_read_u32(&direct->peer->channel_epoch);
+	direct->stream_epoch = pg_atomic_read_u32(&direct->peer->stream_epoch);
+	pg_read_barrier();
+	if (epoch == 0 || pg_atomic_read_u32(&direct->peer->node) != link->peer)
+		return;
+	find_lane(link, direct->peer, lanes_make_target(epoch, link->open.database));
+	if (direct->lane == NULL ||
+		(direct->channel = channels_hold(direct->peer, direct->lane)) == NULL)
 	{
-		relayed_counts[peer - lane_peers] = 0;
-		add_channel(link->peer, peer);
-		channel = channels_claim(peer);
-	}
-	if (channel == NULL)
+		link__release_lane(link);
 		return;
-	hold_lane(link, peer, channel->lane, channel->last_link);
-	link->direct.channel = channel;
-	link->direct.stream_epoch = pg_atomic_read_u32(&peer->stream_epoch);
+	}
+	link->id = link_new_id();
+	link->open.lane = direct->lane->id;
+	pg_atomic_write_u64(&direct->lane->link, link->id);
 }
 
-void link__count_relayed(const Link *link)
+void link__count_relayed(void)
 {
-	const LanePeer *peer = lanes_find_peer(link->peer);
-
-	if (peer != NULL)
-		relayed_counts[peer - lane_peers]++;
+	relayed_count++;
 }

@@ -67,7 +67,6 @@ void link_shmem_init(void *at, bool found)
 	pg_atomic_init_u64(&link_shared->links_opened, 0);
 	pg_atomic_init_u64(&link_shared->requests, 0);
 	pg_atomic_init_u64(&link_shared->relayed_requests, 0);
-	pg_atomic_init_u32(&link_shared->pool_is_full, 0);
 	pg_atomic_init_u32(&link_shared->open_branches, 0);
 	pg_atomic_init_u32(&link_shared->links_wait, 0);
 	pg_atomic_init_u32(&link_shared->pool_changed, 0);
@@ -101,10 +100,16 @@ bool link_can_serve(void)
 		   pg_atomic_read_u32(&nodedb_health->removed) == 0;
 }
 
+int link_reserved_branches(void)
+{
+	return Min(Max((int) nodedb_shared->n_members - 2, 0),
+			   worker_slots_branches_max() / RESERVE_DIVISOR);
+}
+
 bool link_admit(uint32 other_branches)
 {
 	int size = worker_slots_branches_max();
-	int64 reserve = Min((int) nodedb_shared->n_members - 2, size / RESERVE_DIVISOR);
+	int64 reserve = link_reserved_branches();
 	uint32 open = pg_atomic_read_u32(&link_shared->open_branches);
 
 	while (size - (int64) open > Max(reserve - other_branches, 0))

@@ -77,11 +77,11 @@ typedef struct LinkOpen
 	Oid database;	   /* database ID */
 	int32 pid;		   /* of the coordinator, or of its parallel query's leader */
 	uint32 timeout_ms; /* how long to wait for a free branch */
-	uint16 lane;	   /* if 0, the payload ends before this field, as in release 0.6 */
-	uint16 purpose;
+	uint32 purpose;	   /* without a lane, the payload ends before this field, as in release 0.6 */
+	uint64 lane;	   /* its ID, or 0 */
 } LinkOpen;
 
-StaticAssertDecl(sizeof(LinkRecord) == 24 && sizeof(LinkOpen) == 16, "these are wire formats");
+StaticAssertDecl(sizeof(LinkRecord) == 24 && sizeof(LinkOpen) == 24, "these are wire formats");
 
 typedef struct LinkRing
 {
@@ -120,7 +120,8 @@ typedef struct BranchSlot
 
 	slock_t lock;		/* for the following, and for incrementing `assigned` (lanes.c) */
 	bool is_direct;		/* the relay does not know the current link */
-	uint16 lane;		/* of `node`, or 0; only the raft worker writes it */
+	bool takes_links;	/* from its channel; only an assignment sets it */
+	uint64 lane;		/* the ID of a lane of `node`, or 0; only the raft worker writes it */
 	uint64 newest_link; /* that the lane is known to have had */
 	uint64 opened_ms;	/* of the last link from a channel */
 } BranchSlot;
@@ -131,7 +132,6 @@ typedef struct LinkShared
 	pg_atomic_uint64 requests;		   /* messages that they have sent */
 	pg_atomic_uint64 relayed_requests; /* raft worker: those that it has carried */
 	pg_atomic_uint32 open_branches;	   /* branches on this node that have a link */
-	pg_atomic_uint32 pool_is_full;	   /* raft worker: links from channels must queue too */
 	pg_atomic_uint32 links_wait;	   /* raft worker: a branch that becomes free must wake it */
 	pg_atomic_uint32 pool_changed;	   /* a branch has started or exited, or was waited for */
 	pg_atomic_uint32 any_written;	   /* some port is marked as written */
@@ -148,6 +148,7 @@ extern bool link_can_serve(void);
  * one of the free ones. raft_worker/branch_pool.c explains the reserve.
  */
 extern bool link_admit(uint32 other_branches);
+extern int link_reserved_branches(void);
 
 extern bool link_is_branch(int pid);
 /* Whether this process is a branch that has a link, and if so for which coordinator. */

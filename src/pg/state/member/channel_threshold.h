@@ -1,5 +1,5 @@
 /*
- * channel_threshold.h: the setting that decides when a session connects directly to a branch
+ * channel_threshold.h: the setting that decides when a session begins to use channels
  * (scale/remote/link_offer.c).
  */
 #ifndef NODEDB_CHANNEL_THRESHOLD_H
