@@ -350,8 +350,6 @@ def triggers_see_the_table_and_no_false_events(c):
         p.run(fill("log", 1), "UPDATE log SET id = 7, t = t",
               "UPDATE log SET day = day + 31, t = 4 - t")
         move = "UPDATE log SET t = 4 - t"
-        check_warns(p, f"BEGIN; {move}; ROLLBACK", "fires the wrong triggers")
-        p.run("CREATE UNIQUE INDEX global_key ON log (id, day) WHERE id < 0")
         for sql in (move, f"WITH m AS ({move}) SELECT", "UPDATE feb SET t = 1 WHERE t = 3",
                     "MERGE INTO log USING (SELECT) s ON true WHEN MATCHED THEN UPDATE SET t = 1"):
             fails("0A000", p.sharded.execute, sql)

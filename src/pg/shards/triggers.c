@@ -8,7 +8,7 @@
  */
 #include "as_table.h"
 
-#include "capture/global_keys.h"
+#include "nodedb.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 #include "util/hash_table.h"
@@ -151,7 +151,6 @@ typedef struct MoveGuard
 	ModifyTableState *modify;
 	ResultRelInfo *result;
 	Relation shard;
-	bool has_warned;
 } MoveGuard;
 
 static const char *find_affected_trigger(const TriggerDesc *triggers, bool are_silenced)
@@ -218,11 +217,7 @@ static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 		silence_triggers(find_destination(guard, row));
 		return;
 	}
-	if (guard->has_warned)
-		return;
-	guard->has_warned = true;
-	/* Release 0.6 allows the move, but cannot shard a table with a global key. */
-	ereport(global_keys_of_shard(guard->shard) != NIL ? ERROR : WARNING,
+	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
 					get_rel_name(table)),
