@@ -8,6 +8,7 @@ reader and a writer, which pause between transactions. A wait includes the retri
 Memory is the largest private resident size of any server process. --factor 0 sets no factor.
 """
 import argparse
+import collections
 import concurrent.futures
 import os
 import random
@@ -19,40 +20,47 @@ sys.dont_write_bytecode = True
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 import cluster  # noqa: E402
 import pq  # noqa: E402
+import replicas  # noqa: E402
 
 TENANTS = 1000
-BATCH_ROWS = 100000
 PAUSE_SECONDS = 0.1
 REST_SECONDS = 3
 LONGEST_SECONDS = 7200
-CONF = ["nodedb.auto_rebalance = off", "nodedb.compare_rate = 0"]
+SCHEMA = """
+    CREATE TABLE account AS SELECT i AS tenant, 0 AS balance
+        FROM generate_series(0, {tenants} - 1) i;
+    CREATE TABLE entry AS SELECT i % {tenants} AS tenant, i AS id, 0 AS amount, md5(i::text) AS note
+        FROM generate_series(0, {rows} - 1) i;
+    ALTER TABLE account ADD PRIMARY KEY (tenant);
+    ALTER TABLE entry ADD PRIMARY KEY (id, tenant), ADD FOREIGN KEY (tenant) REFERENCES account;
+    CREATE VIEW statement AS SELECT * FROM account JOIN entry USING (tenant)"""
+DIGEST = "SELECT count(*), sum(hashtextextended(note, id::bigint + tenant)) FROM entry"
 READ = "SELECT amount FROM statement WHERE tenant = {tenant} AND id = {id}"
 WRITE = """UPDATE account SET balance = balance + 1 WHERE tenant = {tenant};
            UPDATE entry SET amount = amount + 1 WHERE tenant = {tenant} AND id = {id}"""
 
 
-def run_long(c, sql):
-    with c.connect(1) as session:
+def run_long(c, sql, node=1):
+    with c.connect(node) as session:
         session.send(sql)
         return session.result(LONGEST_SECONDS)
 
 
-def load_rows(c, rows):
-    run_long(c, """
-        CREATE TABLE account (tenant int PRIMARY KEY, balance int) USING nodedb;
-        CREATE TABLE entry (tenant int, id int, amount int, note text, PRIMARY KEY (id, tenant))
-            USING nodedb;
-        CREATE VIEW statement AS SELECT * FROM account JOIN entry USING (tenant);
-        INSERT INTO account SELECT i, 0 FROM generate_series(0, %d) i""" % (TENANTS - 1))
-    for first in range(0, rows, BATCH_ROWS):
-        run_long(c, "INSERT INTO entry SELECT i %% %d, i, 0, md5(i::text) FROM"
-                 " generate_series(%d, %d) i" % (TENANTS, first, min(first + BATCH_ROWS, rows) - 1))
-    run_long(c, "ALTER TABLE entry ADD FOREIGN KEY (tenant) REFERENCES account")
-    c.wait_caught_up()
+def build_cluster(c, options):
+    """Adopt a loaded server, which is much faster than replicating its rows."""
+    run_long(c, SCHEMA.format(tenants=TENANTS, rows=options.rows))
+    run_long(c, "VACUUM ANALYZE")
+    c.init_cluster()
+    for _ in range(options.nodes - 1):
+        c.add()
+    if options.factor:
+        replicas.set_factor(c, options.factor)
+    for node in c:
+        c.execute(node, "CHECKPOINT")
 
 
 def run_client(c, node, sql, rows, ended):
-    """Return the seconds and the retries of each transaction."""
+    """Return the seconds, the retries and the row of each transaction."""
     transactions = []
     with c.connect(node) as session:
         while not ended.wait(PAUSE_SECONDS):
@@ -67,7 +75,7 @@ def run_client(c, node, sql, rows, ended):
                     retries += 1
             if sql == READ and len(found) != 1:
                 raise AssertionError("node %d found %r for row %d" % (node, found, row))
-            transactions.append((time.monotonic() - began, retries))
+            transactions.append((time.monotonic() - began, retries, row))
     return transactions
 
 
@@ -88,7 +96,7 @@ def watch_memory(c, ended):
 
 
 def measure(c, rows, name, calls):
-    """Print a row of the table, and return the number of writes."""
+    """Print a row of the table, and return the rows that were written."""
     ended = threading.Event()
     with concurrent.futures.ThreadPoolExecutor(2 * len(c.servers) + 1) as pool:
         clients = [[pool.submit(run_client, c, node, sql, rows, ended) for node in c]
@@ -106,8 +114,21 @@ def measure(c, rows, name, calls):
     reads, writes = ([one for client in kind for one in client.result()] for kind in clients)
     print("| %s | %.1f | %.2f | %.2f | %d | %.0f |" % (
         name, seconds, max(reads)[0], max(writes)[0],
-        sum(retries for _, retries in reads + writes), memory.result()), flush=True)
-    return len(writes)
+        sum(retries for _, retries, _ in reads + writes), memory.result()), flush=True)
+    return [row for _, _, row in writes]
+
+
+def verify(c, digest, written):
+    changes = {"SELECT id, amount FROM entry WHERE amount <> 0": written,
+               "SELECT * FROM account WHERE balance <> 0": [row % TENANTS for row in written]}
+    for node in c:
+        if run_long(c, DIGEST, node) != digest:
+            sys.exit("node %d has other rows than before" % node)
+        for sql, keys in changes.items():
+            found = {int(key): int(count) for key, count in run_long(c, sql, node)}
+            if found != collections.Counter(keys):
+                sys.exit("node %d differs from the committed writes: %s" % (node, sql))
+    print("Every node returns all rows and all %d writes." % len(written))
 
 
 def main():
@@ -122,20 +143,17 @@ def main():
         "create_distributed_table('entry', 'tenant', colocate_with => 'account')"])]
     phases += [("Resharding into %d" % count, ["change_shard_count('account', %d)" % count])
                for count in options.shards[1:]]
-    with cluster.Cluster(options.nodes, conf=CONF, factor=options.factor or None,
-                         init_options="data_groups => 4") as c:
-        load_rows(c, options.rows)
+    with cluster.Cluster(1, scope="server", initialize=False, init_options="data_groups => 4") as c:
+        build_cluster(c, options)
+        digest = run_long(c, DIGEST)
         print("| Phase | Seconds | Longest read (s) | Longest write (s) | Retries | Memory (MB) |")
         print("|---" * 6 + "|")
-        writes = sum(measure(c, options.rows, name, calls) for name, calls in phases)
-        totals = run_long(c, "SELECT count(*), sum(amount), (SELECT sum(balance) FROM account)"
-                          " FROM entry")
+        written = [row for name, calls in phases for row in measure(c, options.rows, name, calls)]
         for node in c:
             for line in c.log(node).splitlines():
                 if "ms after it was locked" in line or "the last pass" in line:
                     print("node %d: %s" % (node, line.split("nodedb: ")[-1]))
-    if totals != [(str(options.rows), str(writes), str(writes))]:
-        sys.exit("%d writes have committed, but the tables have %r" % (writes, totals))
+        verify(c, digest, written)
 
 
 if __name__ == "__main__":
