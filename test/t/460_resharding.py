@@ -123,6 +123,34 @@ def the_pass_under_the_lock_reads_only_changed_pages(c):
 
 
 @test
+def the_first_statements_on_new_shards_get_good_plans(c):
+    """They wait for the switch, so they are planned under a snapshot older than the indexes."""
+    make(c, "CREATE TABLE task (gone int, id numeric PRIMARY KEY, state int)"
+         " WITH (autovacuum_enabled = off); ALTER TABLE task DROP gone",
+         "INSERT INTO task SELECT g, g % 2 FROM generate_series(1, 6000) g")
+    for node in c:
+        c.execute(node, "ANALYZE task")
+    for count, call in ((3, "create_distributed_table('task', 'id', 3)"),
+                        (6, "change_shard_count('task', 6)")):
+        with c.connect(2) as reader, Session(c, 1) as session:
+            stop_applier(c, 2, "shards-taken")
+            session.start("SELECT nodedb." + call)
+            stopped(c, 2, "shards-taken")
+            reader.send("EXPLAIN SELECT * FROM task WHERE id BETWEEN 7 AND 8")
+            poll("the reader's wait", lambda: local(
+                c, 2, "SELECT count(*) FROM pg_stat_activity"
+                " WHERE wait_event = 'relation' AND query LIKE 'EXPLAIN%'") == "1", SECONDS)
+            stop_applier(c, 2, "")
+            release(c, 2, "shards-taken")
+            equal(session.end(), "ok")
+            plan = str(reader.result(SECONDS))
+            equal(plan.count("_pkey"), count, plan)
+        for node in c:
+            plan = str(c.execute(node, "EXPLAIN SELECT * FROM task WHERE state = 1"))
+            equal(2700 < int(re.search(r"rows=(\d+)", plan)[1]) < 3300, True, plan)
+
+
+@test
 def older_snapshots_get_a_serialization_failure(c):
     make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
          "INSERT INTO old SELECT generate_series(1, 9)")

@@ -29,6 +29,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "state/replica/resharded.h"
+#include "scale/remote/statistics.h"
 #include "session/read.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
@@ -234,6 +235,19 @@ static bool has_pages(Oid relid)
 	return found;
 }
 
+/* The rows still exist on other nodes, so the planner needs their number. */
+static void empty_but_keep_size(Oid relid)
+{
+	Relation rel = table_open(relid, NoLock);
+	BlockNumber pages = (BlockNumber) rel->rd_rel->relpages;
+	double rows = rel->rd_rel->reltuples;
+
+	ddl_empty_table(relid);
+	if (rows > 0)
+		statistics_set_size(rel, pages, rows);
+	table_close(rel, NoLock);
+}
+
 static void empty_tables(void *relids)
 {
 	ListCell *cell;
@@ -241,7 +255,7 @@ static void empty_tables(void *relids)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, (List *) relids)
 		if (has_remote_group(lfirst_oid(cell)) && has_pages(lfirst_oid(cell)))
-			ddl_empty_table(lfirst_oid(cell));
+			empty_but_keep_size(lfirst_oid(cell));
 	PopActiveSnapshot();
 }
 

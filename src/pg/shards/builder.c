@@ -48,7 +48,9 @@
 #define TRIES 5
 #define FEW_CHANGES 1000		/* a pass that found no more is as near as it gets */
 #define PASSES_MAX 20			/* ... or it does not get nearer */
-#define PASS_EVERY_MS 500		/* while the others are waited for; and no more than a fifth of the time */
+#define PASS_EVERY_MS 500		/* while the others are waited for */
+#define SHORT_PASS_MS 100
+#define WRITE_BACK_AFTER "256kB"
 #define POLL_MS 50
 
 /* ---- shared state ---- */
@@ -271,6 +273,15 @@ report_blocker(const ShardsCopy *c, TimestampTz *blocked_since)
 	MemoryContextDelete(work);
 }
 
+/* Runs a pass, and returns whether it was short enough to run under the lock. */
+static bool
+run_short_pass(ShardsCopy *c)
+{
+	TimestampTz began = GetCurrentTimestamp();
+
+	return ddl_shards_copy_pass(c) <= FEW_CHANGES && !TimestampDifferenceExceeds(began, GetCurrentTimestamp(), SHORT_PASS_MS);
+}
+
 static void
 follow(ShardsCopy *c)
 {
@@ -278,7 +289,7 @@ follow(ShardsCopy *c)
 	TimestampTz blocked_since = 0;
 	TransactionId xid;
 
-	for (int passes = 0; ddl_shards_copy_pass(c) > FEW_CHANGES && passes < PASSES_MAX; passes++)
+	for (int passes = 0; !run_short_pass(c) && passes < PASSES_MAX; passes++)
 	{
 		check_wanted();
 		shards_shared->passes = passes + 2;
@@ -291,11 +302,10 @@ follow(ShardsCopy *c)
 		check_wanted();
 		if (due <= GetCurrentTimestamp())
 		{
-			TimestampTz began = GetCurrentTimestamp();
-
-			(void) ddl_shards_copy_pass(c);
+			/* A pause after a long pass would make the next one longer, and that may be the last. */
+			if (run_short_pass(c))
+				due = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), PASS_EVERY_MS);
 			report_blocker(c, &blocked_since);
-			due = GetCurrentTimestamp() + Max(PASS_EVERY_MS * INT64CONST(1000), 4 * (GetCurrentTimestamp() - began));
 		}
 		sleep_ms(POLL_MS);
 	}
@@ -310,6 +320,7 @@ build(const ShardsJob *job)
 	StartTransactionCommand();
 	PushActiveSnapshot(GetTransactionSnapshot());
 	ddl_shards_adopt_session(job);
+	SetConfigOption("backend_flush_after", WRITE_BACK_AFTER, PGC_SUSET, PGC_S_SESSION);	/* see pace_writes() in copy.c */
 	c = ddl_shards_copy_begin(job);
 	estimate = (int64) ddl_shards_copy_estimate(c);
 	PopActiveSnapshot();

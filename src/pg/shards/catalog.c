@@ -461,13 +461,13 @@ ddl_shards_exchange_toast(Oid relid, Oid prepared)
 	Oid			own = ((Form_pg_class) GETSTRUCT(one))->reltoastrelid;
 	Oid			full = ((Form_pg_class) GETSTRUCT(other))->reltoastrelid;
 
-	if (OidIsValid(own) != OidIsValid(full))
+	if (OidIsValid(own) && !OidIsValid(full))
 		elog(ERROR, "nodedb: only one of tables %u and %u has a TOAST table", relid, prepared);
-	if (OidIsValid(own))
+	if (OidIsValid(full))
 	{
 		HeapTuple	row = class_row(full);
 
-		set_options(&row, catalog, ddl_shards_options(own));
+		set_options(&row, catalog, OidIsValid(own) ? ddl_shards_options(own) : (Datum) 0);
 		CatalogTupleUpdate(catalog, &row->t_self, row);
 		((Form_pg_class) GETSTRUCT(one))->reltoastrelid = full;
 		((Form_pg_class) GETSTRUCT(other))->reltoastrelid = own;

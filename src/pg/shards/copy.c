@@ -37,6 +37,7 @@
 #include "access/attmap.h"
 #include "access/genam.h"
 #include "access/heapam.h"
+#include "access/hio.h"
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
@@ -51,14 +52,15 @@
 #include "catalog/toasting.h"
 #include "commands/cluster.h"
 #include "commands/defrem.h"
+#include "commands/tablespace.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "optimizer/plancat.h"
 #include "parser/parse_utilcmd.h"
 #include "partitioning/partbounds.h"
-#include "storage/buffile.h"
 #include "storage/bufmgr.h"
+#include "storage/fd.h"
 #include "storage/lmgr.h"
 #include "storage/lock.h"
 #include "storage/smgr.h"
@@ -70,9 +72,12 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+#include <fcntl.h>
 
 #define GIVE_WAY_MS 500
-#define SEGMENT ((uint64) 0x40000000)	/* what BufFile counts files by */
+#define UNFLUSHED_BYTES_MAX ((uint64) 1024 * 1024)
 #define UNDECIDED ((uint64) 1 << 63)
 #define NO_RUN (UNDECIDED - 1)	/* no version of the page has a copy */
 
@@ -119,14 +124,17 @@ struct ShardsCopy
 	int			n_hidden;
 	Hidden	   *hidden;
 	TupleDesc	desc;			/* of these */
-	BufFile    *map;
+	File		map;
 	uint64		map_end;
+	uint64		map_flushed;
+	XLogRecPtr	wal_flushed;
 	Snapshot	snapshot;		/* of the last pass, registered; NULL: none yet */
 	XLogRecPtr	lsn;			/* of the last pass */
 	int			passes;
 	int64		pages_examined; /* by the last pass */
 	EState	   *estate;
 	TupleTableSlot *slot;
+	TupleTableSlot *batch[MaxHeapTuplesPerPage];	/* the first pass: the rows of one page */
 	MemoryContext row_cx;
 	BufferAccessStrategy strategy;
 	bool		locked;
@@ -136,46 +144,58 @@ struct ShardsCopy
 
 /* ---- the map ---- */
 
-static void
-map_seek(ShardsCopy *c, uint64 at)
+typedef struct Run
 {
-	if (BufFileSeek(c->map, (int) (at / SEGMENT), (off_t) (at % SEGMENT), SEEK_SET) != 0)
-		ereport(ERROR, (errcode_for_file_access(), errmsg("could not seek in a temporary file")));
-}
+	int			count;
+	Copied		copied[MaxHeapTuplesPerPage];
+} Run;
 
-static void
-map_read(ShardsCopy *c, void *to, size_t size)
-{
-	if (BufFileRead(c->map, to, size) != size)
-		ereport(ERROR, (errcode_for_file_access(), errmsg("could not read from a temporary file")));
-}
+#define RUN_BYTES(count) ((int) (offsetof(Run, copied) + (count) * sizeof(Copied)))
 
 static int
-map_get(ShardsCopy *c, uint64 run, Copied *copied)
+map_get(ShardsCopy *c, uint64 at, Copied *copied)
 {
-	uint16		n;
+	Run			run;
+	ssize_t		size;
 
-	if ((run & ~UNDECIDED) == NO_RUN)
+	if ((at & ~UNDECIDED) == NO_RUN)
 		return 0;
-	map_seek(c, run & ~UNDECIDED);
-	map_read(c, &n, sizeof(n));
-	map_read(c, copied, n * sizeof(Copied));
-	return n;
+	size = FileRead(c->map, (char *) &run, sizeof(run), (off_t) (at & ~UNDECIDED), WAIT_EVENT_BUFFILE_READ);
+	if (size < RUN_BYTES(0) || size < RUN_BYTES(run.count))
+		ereport(ERROR, (errcode_for_file_access(), errmsg("could not read from a temporary file")));
+	memcpy(copied, run.copied, run.count * sizeof(Copied));
+	return run.count;
 }
 
 static uint64
 map_put(ShardsCopy *c, const Copied *copied, int n)
 {
-	uint16		count = (uint16) n;
+	Run			run;
 	uint64		at = c->map_end;
 
 	if (n == 0)
 		return NO_RUN;
-	map_seek(c, at);
-	BufFileWrite(c->map, &count, sizeof(count));
-	BufFileWrite(c->map, (void *) copied, n * sizeof(Copied));
-	c->map_end += sizeof(count) + n * sizeof(Copied);
+	run.count = n;
+	memcpy(run.copied, copied, n * sizeof(Copied));
+	if (FileWrite(c->map, (char *) &run, RUN_BYTES(n), (off_t) at, WAIT_EVENT_BUFFILE_WRITE) != RUN_BYTES(n))
+		ereport(ERROR, (errcode_for_file_access(), errmsg("could not write to file \"%s\": %m", FilePathName(c->map))));
+	c->map_end += RUN_BYTES(n);
 	return at;
+}
+
+/*
+ * Keeps the copy from running ahead of the disk. The kernel would otherwise write gigabytes at once, and each commit's sync of the Raft log would queue behind them.
+ * backend_flush_after does the same for the pages.
+ */
+static void
+pace_writes(ShardsCopy *c)
+{
+	for (; c->map_end >= c->map_flushed + UNFLUSHED_BYTES_MAX; c->map_flushed += UNFLUSHED_BYTES_MAX)
+		FileWriteback(c->map, (off_t) c->map_flushed, UNFLUSHED_BYTES_MAX, WAIT_EVENT_BUFFILE_WRITE);
+	if (XactLastRecEnd < c->wal_flushed + UNFLUSHED_BYTES_MAX)
+		return;
+	c->wal_flushed = XactLastRecEnd;
+	XLogFlush(c->wal_flushed);
 }
 
 /* ---- hidden tables ---- */
@@ -218,6 +238,11 @@ make_hidden(ShardsCopy *c, int shard, Relation table, Datum options, Datum toast
 	h->rel = table_open(relid, AccessExclusiveLock);
 	h->bulk = GetBulkInsertState();
 	h->indexes = NULL;
+	if (shard == 0)
+		return;
+	/* With a ring of buffers each, many shards would evict the application's pages. */
+	FreeAccessStrategy(h->bulk->strategy);
+	h->bulk->strategy = c->hidden[0].bulk->strategy;
 }
 
 /* For a crash: of the tables, or of their indexes. */
@@ -346,7 +371,10 @@ ddl_shards_copy_begin(const ShardsJob *job)
 	table_close(table, NoLock);
 	omit_remote_sources(c);
 	list_files(c, false);
-	c->map = BufFileCreateTemp(false);
+	PrepareTempTablespaces();
+	c->map = OpenTemporaryFile(false);
+	for (i = 0; i < MaxHeapTuplesPerPage; i++)
+		c->batch[i] = MakeSingleTupleTableSlot(c->desc, &TTSOpsHeapTuple);
 	c->estate = CreateExecutorState();
 	c->slot = MakeSingleTupleTableSlot(RelationGetDescr(c->hidden[0].rel), &TTSOpsHeapTuple);
 	return c;
@@ -390,28 +418,53 @@ place_of(int table, BlockNumber block, OffsetNumber at)
 	return (int64) table << 48 | (int64) block << 16 | at;
 }
 
+static uint16
+shard_of_row(ShardsCopy *c, const Datum *values, const bool *nulls)
+{
+	Datum		hashed[DIMENSIONS_MAX];
+	bool		hashed_null[DIMENSIONS_MAX];
+
+	if (c->key.n == 0)
+		return 0;
+	for (int i = 0; i < c->key.n; i++)
+	{
+		hashed[i] = values[c->key.at[i].column - 1];
+		hashed_null[i] = nulls[c->key.at[i].column - 1];
+	}
+	return (uint16) layout_shard_of_hash(c->n_hidden, c->modulus, compute_partition_hash_value(c->key.n, c->hash, c->collation, hashed, hashed_null));
+}
+
+/* Writes the rows of c->batch with one call for each shard, which halves the WAL, and fills in their places. There are no indexes yet. */
+static void
+insert_batch(ShardsCopy *c, Copied *copied, int n, CommandId command)
+{
+	for (int first = 0; first < n; first++)
+	{
+		Hidden	   *h = &c->hidden[copied[first].shard];
+		TupleTableSlot *rows[MaxHeapTuplesPerPage];
+		int			count = 0;
+
+		if (!ItemPointerIsValid(&c->batch[first]->tts_tid))
+		{
+			for (int i = first; i < n; i++)
+				if (copied[i].shard == copied[first].shard)
+					rows[count++] = c->batch[i];
+			heap_multi_insert(h->rel, rows, count, command, TABLE_INSERT_SKIP_FSM, h->bulk);
+		}
+		copied[first].block = ItemPointerGetBlockNumber(&c->batch[first]->tts_tid);
+		copied[first].to = ItemPointerGetOffsetNumber(&c->batch[first]->tts_tid);
+		ExecClearTuple(c->batch[first]);
+	}
+}
+
 /* A row of the hidden tables; its place there. */
 static Copied
 insert(ShardsCopy *c, Datum *values, bool *nulls, CommandId command)
 {
-	uint64		shard = 0;
-	HeapTuple	tuple;
-	Hidden	   *h;
+	uint16		shard = shard_of_row(c, values, nulls);
+	Hidden	   *h = &c->hidden[shard];
+	HeapTuple	tuple = heap_form_tuple(RelationGetDescr(h->rel), values, nulls);
 
-	if (c->key.n > 0)
-	{
-		Datum		hashed[DIMENSIONS_MAX];
-		bool		hashed_null[DIMENSIONS_MAX];
-
-		for (int i = 0; i < c->key.n; i++)
-		{
-			hashed[i] = values[c->key.at[i].column - 1];
-			hashed_null[i] = nulls[c->key.at[i].column - 1];
-		}
-		shard = layout_shard_of_hash(c->n_hidden, c->modulus, compute_partition_hash_value(c->key.n, c->hash, c->collation, hashed, hashed_null));
-	}
-	h = &c->hidden[shard];
-	tuple = heap_form_tuple(RelationGetDescr(h->rel), values, nulls);
 	heap_insert(h->rel, tuple, command, TABLE_INSERT_SKIP_FSM, h->bulk);
 	if (h->indexes != NULL)
 	{
@@ -422,12 +475,12 @@ insert(ShardsCopy *c, Datum *values, bool *nulls, CommandId command)
 		ExecClearTuple(c->slot);
 		ResetPerTupleExprContext(c->estate);
 	}
-	return (Copied) {.shard = (uint16) shard, .block = ItemPointerGetBlockNumber(&tuple->t_self), .to = ItemPointerGetOffsetNumber(&tuple->t_self)};
+	return (Copied) {.shard = shard, .block = ItemPointerGetBlockNumber(&tuple->t_self), .to = ItemPointerGetOffsetNumber(&tuple->t_self)};
 }
 
-/* The tuple is a version of the source's page. False: its row is set aside. */
+/* The tuple is a version of the source's page. With a slot, its row is left there for insert_batch(). False: its row is set aside. */
 static bool
-put(ShardsCopy *c, Source *s, HeapTuple from, CommandId command, Copied *copied)
+put(ShardsCopy *c, Source *s, HeapTuple from, CommandId command, Copied *copied, TupleTableSlot *slot)
 {
 	TupleDesc	desc = RelationGetDescr(s->rel);
 	Datum	   *values = palloc(desc->natts * sizeof(Datum));
@@ -448,7 +501,13 @@ put(ShardsCopy *c, Source *s, HeapTuple from, CommandId command, Copied *copied)
 		tile_order_put(c->order, place_of((int) (s - c->sources), ItemPointerGetBlockNumber(&from->t_self), ItemPointerGetOffsetNumber(&from->t_self)), to, to_null);
 		return false;
 	}
-	*copied = insert(c, to, to_null, command);
+	if (slot == NULL)
+		*copied = insert(c, to, to_null, command);
+	else
+	{
+		*copied = (Copied) {.shard = shard_of_row(c, to, to_null)};
+		ExecStoreHeapTuple(heap_form_tuple(RelationGetDescr(c->hidden[copied->shard].rel), to, to_null), slot, true);
+	}
 	copied->from = ItemPointerGetOffsetNumber(&from->t_self);
 	return true;
 }
@@ -546,6 +605,7 @@ static int64
 do_page(ShardsCopy *c, Source *s, BlockNumber block, Look *look, CommandId command)
 {
 	bool		known = block < s->n_pages;
+	bool		batches = c->passes == 0 && c->order == NULL;
 	Copied		copied[MaxHeapTuplesPerPage];
 	Copied		now[MaxHeapTuplesPerPage];
 	bool		has[MaxHeapTuplesPerPage + 1] = {false};
@@ -576,10 +636,14 @@ do_page(ShardsCopy *c, Source *s, BlockNumber block, Look *look, CommandId comma
 		tuple.t_len = ItemIdGetLength(id);
 		tuple.t_tableOid = RelationGetRelid(s->rel);
 		ItemPointerSet(&tuple.t_self, block, at);
-		n += put(c, s, &tuple, command, &now[n]);
+		n += put(c, s, &tuple, command, &now[n], batches ? c->batch[n] : NULL);
 		changes++;
-		MemoryContextReset(c->row_cx);
+		if (!batches)
+			MemoryContextReset(c->row_cx);
 	}
+	if (batches)
+		insert_batch(c, now, n, command);
+	pace_writes(c);
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(c->row_cx);
 	if (!known || changes > 0)
@@ -650,6 +714,7 @@ write_in_order(ShardsCopy *c, CommandId command)
 		MemoryContextSwitchTo(caller);
 		MemoryContextReset(c->row_cx);
 		pairs_put(places, from, place_of(copied.shard, copied.block, copied.to));
+		pace_writes(c);
 		if (++rows % 1000 != 0)
 			continue;
 		CHECK_FOR_INTERRUPTS();
@@ -916,12 +981,14 @@ ddl_shards_copy_end(ShardsCopy *c)
 	{
 		if (c->hidden[i].indexes != NULL)
 			ExecCloseIndices(c->hidden[i].indexes);
-		FreeBulkInsertState(c->hidden[i].bulk);
+		ReleaseBulkInsertStatePin(c->hidden[i].bulk);
 		table_close(c->hidden[i].rel, NoLock);
 	}
 	FreeExecutorState(c->estate);
 	for (int i = 0; i < c->n_sources; i++)
 		table_close(c->sources[i].rel, NoLock);
-	BufFileClose(c->map);
+	/* Freeing a large file takes long, and the table is locked. This descriptor defers that until the process exits. */
+	(void) BasicOpenFile(FilePathName(c->map), O_RDONLY | PG_BINARY);
+	FileClose(c->map);
 	UnregisterSnapshot(c->snapshot);
 }

@@ -28,6 +28,7 @@
 #include "as_table.h"
 #include "hazards.h"
 #include "overloads.h"
+#include "estimates.h"
 #include "partitioned.h"
 #include "shard_tree.h"
 #include "shards.h"
@@ -510,21 +511,24 @@ define_partition(void *arg)
 
 /* As ProcessUtility() does it; but the table is its owner's from the beginning, for whom PostgreSQL looks into the expressions of its new indexes. */
 static Oid
-make_partition(const char *text, Oid owner)
+make_partition(const char *text, Oid owner, bool is_prepared)
 {
 	static char *namespaces[] = HEAP_RELOPT_NAMESPACES;
 	CreateStmt *stmt = linitial_node(CreateStmt, transformCreateStmt(castNode(CreateStmt, linitial_node(RawStmt, pg_parse_query(text))->stmt), text));
 	NewPartition partition = {.stmt = stmt, .text = text, .owner = owner};
+	Datum		toast_options = transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false);
 
 	type_oids_run_statement((Node *) stmt, define_partition, &partition);
 	CommandCounterIncrement();
-	NewRelationCreateToastTable(partition.relid, transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false));
+	/* A prepared shard gets the builder's TOAST table, so its own would only hold the options. */
+	if (!is_prepared || toast_options != (Datum) 0)
+		NewRelationCreateToastTable(partition.relid, toast_options);
 	CommandCounterIncrement();
 	return partition.relid;
 }
 
 static Oid *
-make_partitions(const Sharding *p, const char *options)
+make_partitions(const Sharding *p, const char *options, bool are_prepared)
 {
 	Oid			schema = get_rel_namespace(p->relid);
 	Oid		   *shards = palloc(p->n_shards * sizeof(Oid));
@@ -539,7 +543,7 @@ make_partitions(const Sharding *p, const char *options)
 		CHECK_FOR_INTERRUPTS();
 		shards[i] = make_partition(psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb%s",
 											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid),
-											layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options), form.relowner);
+											layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options), form.relowner, are_prepared);
 		gather_keep(shards[i]);
 		shard_tree_label(shards[i], p->groups[i]);
 		CacheInvalidateRelcacheByRelid(shards[i]);
@@ -579,7 +583,7 @@ distribute(const Sharding *p, Rows rows)
 	foreach(lc, dimensions_commands(&p->key))
 		run_part(lfirst(lc));
 	heap = ddl_shards_to_partitioned(p->relid, &p->key);
-	shards = make_partitions(p, options);
+	shards = make_partitions(p, options, rows == ROWS_PREPARED);
 	hand_statistics_down(p->relid);
 	hand_validity_down(p->relid);
 	shard_privileges_pass_down(p->relid);
@@ -687,6 +691,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	bool		damaged;
 	Rows		rows;
 	TimestampTz locked;
+	Estimates  *estimates;
 
 	if (column != NULL)
 		read_groups(&p, groups);
@@ -715,6 +720,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	rows = prepared ? ROWS_PREPARED : ddl_in_branch ? ROWS_LEFT : ROWS_HERE;
 	STOP_EVENT("shards-taken");
 	resharded_note();
+	estimates = prepared ? estimates_save(p.relid) : NULL;
 
 	caller = rights_of_nodedb(rights_search_path());	/* who has the table may lack rights to its schema */
 	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
@@ -723,6 +729,8 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	if (p.column != NULL)
 		distribute(&p, rows);
 	gather_drop_remote_rows(p.relid);
+	if (estimates != NULL)
+		estimates_restore(estimates, &p);
 	rights_back(&caller);
 	if (ddl_in_branch)
 		return;

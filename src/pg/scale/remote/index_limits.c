@@ -14,6 +14,7 @@
 
 #include "capture/writeset_internal.h"
 #include "state/applier/index_aside.h"
+#include "state/replica/resharded.h"
 
 #include "access/amapi.h"
 #include "access/genam.h"
@@ -141,11 +142,13 @@ bool index_limits_is_unrestricted(Relation index)
 static int count_usable_columns(PlannerInfo *root, Oid index_oid)
 {
 	Relation index = index_open(index_oid, NoLock);
+	bool is_newer = is_newer_than_snapshot(index);
 	int count = 0;
 
-	if (is_newer_than_snapshot(index))
-		root->glob->transientPlan = true;
-	else
+	root->glob->transientPlan |= is_newer;
+	/* A statement that has waited for new shards runs under a later snapshot, or gets 40001. */
+	if (!is_newer ||
+		(ActiveSnapshotSet() && resharded_after(index->rd_index->indrelid, GetActiveSnapshot())))
 		count = count_portable_columns(index);
 	index_close(index, NoLock);
 	return count;

@@ -101,9 +101,14 @@ static bool has_newer_storage(Oid relid, Snapshot snapshot)
 	return found;
 }
 
+bool resharded_after(Oid relid, Snapshot snapshot)
+{
+	return unlikely(may_be_older(snapshot)) && has_newer_storage(relid, snapshot);
+}
+
 void resharded_check(Oid relid, Snapshot snapshot)
 {
-	if (unlikely(may_be_older(snapshot)) && has_newer_storage(relid, snapshot))
+	if (resharded_after(relid, snapshot))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("could not serialize access due to a concurrent schema change"),
 						errdetail("\"%s\" was created, resharded or moved after the snapshot.",
