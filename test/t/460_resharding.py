@@ -151,6 +151,19 @@ def the_first_statements_on_new_shards_get_good_plans(c):
 
 
 @test
+def a_reader_of_two_tables_does_not_deadlock_with_a_replicas_switch(c):
+    with c.connect(2) as reader, Session(c, 1, "SET lock_timeout = '1h'") as session:
+        reader.execute("BEGIN; PREPARE a AS TABLE account")
+        session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
+        poll("the switch's wait", lambda: local(c, 2, "SELECT count(*) FROM pg_locks WHERE"
+                                                " relation = 'account'::regclass AND NOT granted"
+                                                " AND mode = 'AccessExclusiveLock'") != "0",
+             SECONDS)
+        reader.execute("PREPARE e AS TABLE entry; COMMIT")
+        equal(session.end(), "ok")
+
+
+@test
 def older_snapshots_get_a_serialization_failure(c):
     make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
          "INSERT INTO old SELECT generate_series(1, 9)")

@@ -7,29 +7,34 @@
  * Invariants:
  * 1. A transaction that has read one of the tables and waits to write fails with 40001
  *    (locks/upgrade.h), so it can neither fail the command nor starve it.
- * 2. At the origin the command backs off before a reader of several tables would find a deadlock.
+ * 2. The command backs off before a reader of several tables would find a deadlock, and then begins
+ *    with the table that was busy. It thereby learns the order in which readers lock them.
  */
 #include "online.h"
 
 #include "locks/upgrade.h"
 #include "util/process_mode.h"
-#include "util/setting_save.h"
 #include "util/subtransaction.h"
 
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "utils/lsyscache.h"
 
 #define ATTEMPTS_MAX 100 /* after these, the command waits as PostgreSQL does */
 #define DEADLOCKS_MAX 10 /* likewise, because a retry may not end the cycle, and writers wait */
-#define BACK_OFF_AFTER_MS "200"
+#define BACK_OFF_AFTER_MS 200
+#define QUICK_ATTEMPTS 6
+#define QUICK_BACK_OFF_AFTER_MS 40
 
 typedef struct Locks
 {
 	List *own;	  /* the table, its shards and its ancestors */
 	List *tables; /* those, and the tables that foreign keys connect them with */
 	LOCKMODE connected_mode;
+	Oid busy; /* the table at which the last attempt has ended */
+	bool is_quick;
 	bool backs_off;
 	bool deadlocked; /* the last attempt has ended with a deadlock */
 } Locks;
@@ -39,22 +44,37 @@ static LOCKMODE mode_of(const Locks *locks, Oid relid)
 	return list_member_oid(locks->own, relid) ? AccessExclusiveLock : locks->connected_mode;
 }
 
-static void lock_tables(void *arg)
+static void lock_in_order(Locks *locks)
 {
-	const Locks *locks = arg;
-	int level = NewGUCNestLevel();
 	ListCell *cell;
 
-	if (locks->backs_off)
-		setting_save("lock_timeout", BACK_OFF_AFTER_MS);
 	foreach (cell, locks->tables)
 	{
 		Oid relid = lfirst_oid(cell);
 
 		lock_upgrade_fail_writers(relid, mode_of(locks, relid), locks->tables);
+		locks->busy = relid;
 		LockRelationOid(relid, mode_of(locks, relid));
 	}
-	AtEOXact_GUC(true, level);
+}
+
+/* This assigns the variable, because a worker's lock_timeout overrides the session's level. */
+static void lock_tables(void *arg)
+{
+	Locks *locks = arg;
+	int timeout_ms = LockTimeout;
+
+	if (locks->backs_off)
+		LockTimeout = locks->is_quick ? QUICK_BACK_OFF_AFTER_MS : BACK_OFF_AFTER_MS;
+	PG_TRY();
+	{
+		lock_in_order(locks);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = timeout_ms;
+	}
+	PG_END_TRY();
 }
 
 static void wait_for_holders(void *arg)
@@ -95,8 +115,14 @@ static void lock_with_retries(void *arg)
 
 	for (int attempts = 0; attempts < ATTEMPTS_MAX && deadlocks < DEADLOCKS_MAX; attempts++)
 	{
+		/* After the quick attempts a replay stays in the queue, where the guard sees it. */
+		locks->is_quick = attempts < QUICK_ATTEMPTS;
+		locks->backs_off &= locks->is_quick || !apply_active;
 		if (subtransaction_try(lock_tables, ends_only_attempt, locks))
 			return;
+		locks->tables = lcons_oid(locks->busy, list_delete_oid(locks->tables, locks->busy));
+		if (!locks->deadlocked && locks->is_quick)
+			continue;
 		if (!locks->deadlocked && subtransaction_try(wait_for_holders, is_deadlock, locks))
 			continue;
 		deadlocks++;
@@ -116,7 +142,7 @@ void ddl_shards_lock(Oid relid)
 
 	if (get_rel_relispartition(relid))
 		locks.own = list_concat(locks.own, get_partition_ancestors(relid));
-	locks.backs_off = !apply_active && list_length(locks.tables) > 1;
+	locks.backs_off = (!apply_active || apply_prepares) && list_length(locks.tables) > 1;
 	locks.tables = list_concat_unique_oid(locks.tables, locks.own);
 	lock_upgrade_run(lock_with_retries, &locks);
 }
