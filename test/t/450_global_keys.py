@@ -29,6 +29,7 @@ def duplicates_are_refused(c):
 def foreign_keys_refer_to_any_shard(c):
     global_keys.compare(c, HERE, global_keys.FOREIGN_KEYS)
     global_keys.compare(c, HERE, global_keys.SUCCESSORS)
+    global_keys.compare(c, HERE, global_keys.MOVES)
 
 
 @test
@@ -102,6 +103,11 @@ def migrations_add_and_rebuild_keys(c):
 @test
 def a_concurrent_build_blocks_no_writer(c):
     global_keys.check_concurrent_build(c, HERE, 1)
+
+
+@long_test
+def reindex_finds_a_concurrent_duplicate(c):
+    global_keys.check_reindex(c, HERE, 1)
 
 
 def check_requests(c, shards):

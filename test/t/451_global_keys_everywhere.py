@@ -20,7 +20,8 @@ def tables(c):
 @test
 def statements_behave_as_on_one_server(c):
     for script in (global_keys.CHANGES, global_keys.FOREIGN_KEYS, global_keys.UPSERTS,
-                   global_keys.LOOKUPS, global_keys.SUCCESSORS, global_keys.MIGRATIONS):
+                   global_keys.LOOKUPS, global_keys.SUCCESSORS, global_keys.MOVES,
+                   global_keys.MIGRATIONS):
         global_keys.compare(c, 2, script)
 
 
@@ -33,6 +34,11 @@ def sessions_of_one_node_exclude_each_other(c):
 @long_test
 def a_concurrent_build_blocks_no_writer(c):
     global_keys.check_concurrent_build(c, 2, 1)
+
+
+@test
+def reindex_finds_a_concurrent_duplicate(c):
+    global_keys.check_reindex(c, 2, 1)
 
 
 @test

@@ -92,6 +92,23 @@ SUCCESSORS = """
         INSERT INTO bill SELECT id, 1, n, code FROM d; COMMIT;
     DROP TABLE memo"""
 
+# One statement moves rows, and changes the keys to which they refer.
+MOVES = """
+    ALTER TABLE line ADD up int REFERENCES line ON UPDATE CASCADE,
+        ADD peer int REFERENCES line ON UPDATE SET NULL;
+    INSERT INTO line VALUES (1, 1, 1, 2, NULL), (2, 2, 2, NULL, NULL), (3, 3, 3, 3, NULL),
+        (4, 2, 4, 5, NULL), (5, 1, 5, NULL, NULL), (6, 1, 6, NULL, 6);
+    UPDATE line SET id = id + 10, t = t % 3 + 1;
+    TABLE line ORDER BY id;
+    UPDATE line SET id = id + 10, t = t % 3 + 1, bill = 99;
+    UPDATE line SET t = t % 3 + 1, up = 99 WHERE id = 11;
+    WITH b AS (UPDATE bill SET id = id + 10) UPDATE line SET t = t % 3 + 1;
+    WITH b AS (UPDATE bill SET id = id + 10) INSERT INTO line VALUES (7, 1, 99);
+    MERGE INTO line USING (SELECT) s ON true
+        WHEN MATCHED THEN UPDATE SET id = id + 10, t = t % 3 + 1;
+    TABLE line ORDER BY id;
+    ALTER TABLE line DROP up, DROP peer"""
+
 UPSERTS = """
     INSERT INTO bill SELECT i, i + 1, i FROM generate_series(1, 8) i ON CONFLICT (id)
         DO UPDATE SET n = excluded.n + excluded.t WHERE bill.id <> 4 RETURNING *, xmax = 0;
@@ -277,6 +294,33 @@ def check_concurrent_build(c, origin, other):
         for tenant in (1, 2):
             fails("23505", writer.run, f"INSERT INTO bill VALUES (10, {tenant}, 1)")
         writer.run("ALTER TABLE bill DROP CONSTRAINT single")
+
+
+def check_reindex(c, origin, other):
+    """REINDEX reports a duplicate that old keys have let in while it ran, until that is deleted."""
+    define = """CREATE OR REPLACE FUNCTION fold(int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+        AS 'BEGIN RETURN $1 + {}; END'"""
+    duplicate = "INSERT INTO bill VALUES (10, 2, 1)"
+    c.execute(other, RESET + "; UPDATE bill SET n = id")
+    c.execute(other, define.format(0) + "; CREATE UNIQUE INDEX folded ON bill (fold(n))")
+    for shift, command in ((10, "REINDEX INDEX folded"), (20, "REINDEX INDEX CONCURRENTLY folded")):
+        c.execute(other, define.format(shift))
+        with c.connect(origin) as s:
+            s.execute("SET nodedb.stop_at = 'key-validating'")
+            s.send(command)
+            poll("the validation", lambda: c.execute(origin, "TABLE nodedb.stop_events"))
+            c.execute(other, duplicate)
+            poll("the rebuild", lambda: c.execute(
+                origin, "SELECT nodedb.continue_from('key-validating')") and not s.waiting())
+            fails("23505", s.result)
+        fails("23505", c.execute, other, command)
+        c.execute(other, "DELETE FROM bill WHERE id = 10")
+        with c.connect(origin) as s:
+            s.execute("SET default_transaction_isolation = serializable")
+            s.execute(command)
+        for node in c:
+            fails("23505", c.execute, node, duplicate)
+    c.execute(other, "DROP FUNCTION fold CASCADE")
 
 
 def check_lost_locks(c, first_node, second_node):

@@ -16,6 +16,8 @@
  * 1. The schema change comes first, so no failure leaves its effect on this node alone.
  * 2. It commits at once if the command is a transaction of its own, so the local work that follows
  *    blocks no other schema change.
+ * 3. Writers can miss a duplicate of a global key while any shard has old keys. So the last index
+ *    that a command rebuilds stays outdated until the key has been validated after that rebuild.
  */
 #include "index_maintenance.h"
 
@@ -25,6 +27,7 @@
 #include "index_concurrent.h"
 #include "index_outdated.h"
 #include "index_unshared.h"
+#include "sharded.h"
 
 #include "capture/global_keys.h"
 #include "hooks.h"
@@ -60,6 +63,14 @@
 
 /* Ends a REINDEX that a node skips if its builder has rebuilt the index. */
 #define CONCURRENT_COMMENT "\n-- after a concurrent rebuild"
+/* An option without effect, which leaves the index outdated (index_outdated_clear()). */
+#define PROVISIONAL "(CONCURRENTLY false) "
+
+typedef struct Rebuild
+{
+	Oid role;
+	Oid key; /* the global key to validate afterwards, or InvalidOid */
+} Rebuild;
 
 static Oid rebuilding = InvalidOid; /* the index of the running schema change */
 static int changes_before_rebuild;	/* of that index, if the builders have rebuilt it */
@@ -86,6 +97,7 @@ static void restart_transaction(void)
 		PopActiveSnapshot();
 	CommitTransactionCommand();
 	StartTransactionCommand();
+	XactIsoLevel = XACT_READ_COMMITTED; /* other levels would need a snapshot of remote shards */
 	MemoryContextSwitchTo(caller);
 }
 
@@ -151,7 +163,7 @@ static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
 }
 
 /* Returns false if the index has been dropped. */
-static bool rebuild_everywhere(Oid index, Oid role, const char *comment)
+static bool rebuild_everywhere(Oid index, Oid role, const char *options, const char *comment)
 {
 	Rights caller = rights_of_role(role, NULL);
 
@@ -164,7 +176,7 @@ static bool rebuild_everywhere(Oid index, Oid role, const char *comment)
 		while (has_lost_name && (name = relation_qualified_name(index)) != NULL)
 		{
 			has_lost_name = false;
-			running_text = psprintf("REINDEX INDEX %s%s", name, comment);
+			running_text = psprintf("REINDEX %sINDEX %s%s", options, name, comment);
 			run_schema_change(running_text);
 		}
 	}
@@ -177,11 +189,47 @@ static bool rebuild_everywhere(Oid index, Oid role, const char *comment)
 	return !has_lost_name;
 }
 
-/* index_concurrent_rebuild() has set ddl_adopting to the rebuilt index, which has a new OID. */
-static void conclude_rebuild(void *role)
+static void exclude_writers(Oid key)
 {
-	(void) rebuild_everywhere(ddl_adopting, *(Oid *) role, CONCURRENT_COMMENT);
+	sharded_lock_politely(IndexGetRelation(key, false), ShareLock);
+}
+
+/* index_concurrent_rebuild() has set ddl_adopting to the rebuilt index, which has a new OID. */
+static void conclude_rebuild(void *arg)
+{
+	const Rebuild *rebuild = arg;
+	Oid index = ddl_adopting;
+
+	if (OidIsValid(rebuild->key))
+	{
+		/* After this commit no writer relies on old keys, even on a node that was left out. */
+		exclude_writers(rebuild->key);
+		(void) rebuild_everywhere(index, rebuild->role, PROVISIONAL, CONCURRENT_COMMENT);
+		PopActiveSnapshot();
+		CommitTransactionCommand();
+		StartTransactionCommand();
+		global_index_validate_unlocked(rebuild->key);
+		CommitTransactionCommand();
+		StartTransactionCommand();
+		XactIsoLevel = XACT_READ_COMMITTED;
+		PushActiveSnapshot(GetTransactionSnapshot());
+		ddl_adopting = index;
+	}
+	(void) rebuild_everywhere(index, rebuild->role, "", CONCURRENT_COMMENT);
 	ddl_adopting = InvalidOid;
+}
+
+static bool rebuild_locked(Oid index, const Rebuild *rebuild)
+{
+	bool exists;
+
+	/* Another role must not lock the table before REINDEX has checked its privilege. */
+	if (OidIsValid(rebuild->key) && object_ownercheck(RelationRelationId, index, rebuild->role))
+		exclude_writers(rebuild->key);
+	exists = rebuild_everywhere(index, rebuild->role, "", "");
+	if (exists && OidIsValid(rebuild->key))
+		global_index_validate_locked(rebuild->key);
+	return exists;
 }
 
 bool index_maintenance_is_concurrent(const ReindexStmt *stmt)
@@ -233,7 +281,29 @@ static bool needs_comparison(Oid oid)
 	return result;
 }
 
-/* New keys can be equal in two shards, which the rebuild of neither would notice. */
+/* The valid global key of which the command rebuilds this part, or InvalidOid. */
+static Oid find_global_key(const ReindexStmt *stmt, Oid index)
+{
+	Oid parent = shard_tree_parent(index);
+
+	return OidIsValid(parent) && OidIsValid(find_rebuilder(stmt, index)) &&
+				   global_keys_find(parent) != NULL && get_index_isvalid(parent)
+			   ? parent
+			   : InvalidOid;
+}
+
+/* The same, unless another part follows. */
+static Oid find_completed_key(const ReindexStmt *stmt, const List *indexes, int position)
+{
+	Oid key = find_global_key(stmt, list_nth_oid(indexes, position));
+
+	for (int i = position + 1; OidIsValid(key) && i < list_length(indexes); i++)
+		if (find_global_key(stmt, list_nth_oid(indexes, i)) == key)
+			return InvalidOid;
+	return key;
+}
+
+/* A duplicate that exists already must fail the command before any shard commits new keys. */
 static void check_global_keys(const ReindexStmt *stmt, const List *indexes, bool may_commit)
 {
 	List *checked = NIL;
@@ -241,12 +311,11 @@ static void check_global_keys(const ReindexStmt *stmt, const List *indexes, bool
 
 	foreach (cell, indexes)
 	{
-		Oid parent = shard_tree_parent(lfirst_oid(cell));
+		Oid parent = find_global_key(stmt, lfirst_oid(cell));
 		Oid role = find_rebuilder(stmt, lfirst_oid(cell));
 
 		if (!OidIsValid(parent) || list_member_oid(checked, parent) || !OidIsValid(role) ||
-			!object_ownercheck(RelationRelationId, parent, role) ||
-			global_keys_find(parent) == NULL || !get_index_isvalid(parent))
+			!object_ownercheck(RelationRelationId, parent, role))
 			continue;
 		checked = lappend_oid(checked, parent);
 		if (may_commit)
@@ -256,7 +325,7 @@ static void check_global_keys(const ReindexStmt *stmt, const List *indexes, bool
 			index_maintenance_commit();
 		}
 		else
-			global_index_validate_locked(parent);
+			exclude_writers(parent);
 	}
 }
 
@@ -281,6 +350,7 @@ static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 	{
 		Oid index = lfirst_oid(cell);
 		Oid role = find_rebuilder(stmt, index);
+		Rebuild rebuild = {role, find_completed_key(stmt, indexes, foreach_current_index(cell))};
 
 		/* PostgreSQL refuses or skips these concurrent rebuilds. */
 		if (!OidIsValid(role) || !cluster_runs_0_7() ||
@@ -290,12 +360,12 @@ static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 		if (concurrently && object_ownercheck(RelationRelationId, index, role))
 		{
 			changes_before_rebuild = index_outdated_count_changes(index);
-			index_concurrent_rebuild(index, conclude_rebuild, &role);
+			index_concurrent_rebuild(index, conclude_rebuild, &rebuild);
 			EnsurePortalSnapshotExists();
 			is_done |= index == only;
 			continue;
 		}
-		is_done |= rebuild_everywhere(index, role, "") && index == only;
+		is_done |= rebuild_locked(index, &rebuild) && index == only;
 		if (may_commit)
 			index_maintenance_commit();
 	}

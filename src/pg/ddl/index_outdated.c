@@ -94,6 +94,8 @@ int index_outdated_count_changes(Oid index)
 
 void index_outdated_clear(const ReindexStmt *stmt)
 {
+	if (stmt->params != NIL)
+		return;
 	(void) deleteDependencyRecordsForSpecific(
 		RelationRelationId, RangeVarGetRelid(stmt->relation, NoLock, false), DEPENDENCY_NORMAL,
 		ProcedureRelationId, handler_oid());

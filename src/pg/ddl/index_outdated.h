@@ -12,7 +12,7 @@
 extern List *index_outdated_list(void);
 /* How many changes have outdated the index. */
 extern int index_outdated_count_changes(Oid index);
-/* Call this on every node after a replicated REINDEX INDEX. */
+/* Call this on every node after a replicated REINDEX INDEX. One with options keeps the mark. */
 extern void index_outdated_clear(const ReindexStmt *stmt);
 
 #endif

@@ -16,7 +16,7 @@
 #include "nodedb.h"
 #include "notify/capture.h"
 #include "scale/keys/handover.h"
-#include "scale/remote/parents.h"
+#include "scale/keys/moved_rows.h"
 #include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
@@ -211,7 +211,7 @@ void redirect_init(void)
 	for (int i = 0; i < lengthof(redirections); i++)
 		if (OidIsValid(redirections[i].function))
 			originals[i] = addresses_replace_builtin(redirections[i].function, dispatch_call);
-	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, parents_check_insert);
+	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, moved_rows_check_insert);
 	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_DEL, handover_no_action);
 	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_UPD, handover_no_action);
 	(void) addresses_replace_builtin(F_BTHANDLER, global_index_btree_handler);

@@ -13,6 +13,7 @@
 
 #include "claim_log.h"
 #include "handover.h"
+#include "moved_rows.h"
 #include "search.h"
 #include "stream_order.h"
 #include "timing.h"
@@ -123,7 +124,10 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 		if (old != NULL)
 			removed = old_values_hash(rel, part->index, values, nulls, &hash);
 		if (removed != OLD_VALUE_NONE)
+		{
+			moved_rows_note_removal(rel);
 			stream_order_note_removal(rel, part->key, removed == OLD_VALUE_HASHED ? &hash : NULL);
+		}
 		if (removed == OLD_VALUE_HASHED &&
 			(overlap = handover_find_overlap(rel, part, old, hash)) != NULL)
 			raise_duplicate(overlap, 0);
@@ -296,7 +300,7 @@ void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	uint64 from = claim_log_end();
 
-	executor_next(query, call);
+	moved_rows_executor(query, call);
 	check_statement(from, query->plannedstmt->hasModifyingCTE && call->phase == EXECUTOR_RUN);
 	if (state.has_postponed && query->plannedstmt->hasModifyingCTE &&
 		call->phase == EXECUTOR_FINISH)
@@ -431,6 +435,7 @@ void claims_at_xact(XactEvent event)
 		return;
 	claim_log_forget();
 	handover_forget();
+	moved_rows_forget();
 	stream_order_forget();
 	key_timing_roll_back(InvalidSubTransactionId);
 	memset(&state, 0, sizeof(state));
