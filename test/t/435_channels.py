@@ -8,6 +8,7 @@ import concurrent.futures
 import contextlib
 import hashlib
 import re
+import resource
 import threading
 import types
 
@@ -25,6 +26,7 @@ setup(nodes=3, factor=1, netns=True, init_options="data_groups => 2",
 
 THERE = 2
 THRESHOLD = 30
+LANES_MIN = 64  # what a node has with a limit of 1024 open files
 EAGER = "SET nodedb.debug_channel_threshold = 0"
 READ = "SELECT n FROM t WHERE id = 1"
 # A transaction that has seen a tuple ID cannot fail over, so it shows any loss of its branch.
@@ -359,6 +361,21 @@ def a_vanished_node_is_noticed_at_both_ends(c):
             fails("40001", session.connection.result, 5)
         finally:
             c.resume(THERE)
+
+
+@long_test
+def a_node_without_room_for_lanes_uses_free_branches_through_the_relay(c):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+    c.servers[THERE].configure(f"nodedb.max_branches = {2 * LANES_MIN}")
+    for node in 1, THERE:
+        c.restart(node)
+        c.wait_ready()
+    with Sessions(c) as s:
+        for _ in range(LANES_MIN - 1):
+            connected(c, s, 1).run("BEGIN; SELECT ctid FROM t")
+        with Load(c, [1] * 6, f"BEGIN; {READ}; SELECT pg_sleep(0.01); COMMIT") as load:
+            share = relayed_share(c, [load])
+            assert share > 0.5, share
 
 
 @long_test

@@ -10,7 +10,7 @@
  *    not pay for loading OpenSSL.
  * 2. A failed attempt raises no error. It delays one statement by about ANSWER_MS + CONNECT_MS at
  *    most, and keeps the node's other sessions from trying for a while.
- * 3. A session queues for a lane only if no lane can be added.
+ * 3. A session queues for a lane only if the other node has refused to add one.
  */
 #include "link_internal.h"
 
@@ -135,7 +135,7 @@ void link__release_lane(Link *link)
 	link->direct.lane = NULL;
 }
 
-/* Try to give the link a new lane. Returns false if there is no room for one. */
+/* Try to give the link a new lane. Returns false if the other node has no room for one. */
 static bool add_lane(Link *link, LanePeer *peer)
 {
 	pg_atomic_uint64 *full = &peer->full_until_ms[link->open.database % LANE_DATABASE_BUCKETS];
@@ -146,12 +146,12 @@ static bool add_lane(Link *link, LanePeer *peer)
 	if (now_ms < pg_atomic_read_u64(&peer->retry_ms))
 		return until_ms == 0;
 	/* After a refusal, only one session asks again. */
-	if (now_ms < until_ms ||
-		(until_ms != 0 &&
-		 !pg_atomic_compare_exchange_u64(full, &until_ms, now_ms + REFUSED_PAUSE_MS)) ||
-		(link->direct.lane = lanes_claim_unused()) == NULL)
+	if (now_ms < until_ms || (until_ms != 0 && !pg_atomic_compare_exchange_u64(
+												   full, &until_ms, now_ms + REFUSED_PAUSE_MS)))
 		return false;
-	pause_ms = connect_lane(link->peer, link->direct.lane);
+	/* If this node has no room, the relay can still reach the other's free branches. */
+	link->direct.lane = lanes_claim_unused();
+	pause_ms = link->direct.lane != NULL ? connect_lane(link->peer, link->direct.lane) : 0;
 	if (pause_ms == 0)
 	{
 		pg_atomic_write_u64(full, 0);
