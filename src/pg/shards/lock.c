@@ -9,6 +9,7 @@
  *    (locks/upgrade.h), so it can neither fail the command nor starve it.
  * 2. The command backs off before a reader of several tables would find a deadlock, and then begins
  *    with the table that was busy. It thereby learns the order in which readers lock them.
+ * 3. Apart from that one, partitions follow all other tables, as they do in a query.
  */
 #include "online.h"
 
@@ -44,6 +45,21 @@ static LOCKMODE mode_of(const Locks *locks, Oid relid)
 	return list_member_oid(locks->own, relid) ? AccessExclusiveLock : locks->connected_mode;
 }
 
+static List *move_partitions_last(const List *tables)
+{
+	List *roots = NIL;
+	List *partitions = NIL;
+	ListCell *cell;
+
+	foreach (cell, tables)
+		if (get_rel_relispartition(lfirst_oid(cell)))
+			partitions = lappend_oid(partitions, lfirst_oid(cell));
+		else
+			roots = lappend_oid(roots, lfirst_oid(cell));
+	return list_concat(roots, partitions);
+}
+
+/* This assigns LockTimeout, because a worker's lock_timeout overrides the session's level. */
 static void lock_in_order(Locks *locks)
 {
 	ListCell *cell;
@@ -52,20 +68,20 @@ static void lock_in_order(Locks *locks)
 	{
 		Oid relid = lfirst_oid(cell);
 
+		/* A replay that holds nothing yet stays in the queue, where the guard sees it. */
+		if (locks->backs_off && (!apply_active || foreach_current_index(cell) > 0))
+			LockTimeout = locks->is_quick ? QUICK_BACK_OFF_AFTER_MS : BACK_OFF_AFTER_MS;
 		lock_upgrade_fail_writers(relid, mode_of(locks, relid), locks->tables);
 		locks->busy = relid;
 		LockRelationOid(relid, mode_of(locks, relid));
 	}
 }
 
-/* This assigns the variable, because a worker's lock_timeout overrides the session's level. */
 static void lock_tables(void *arg)
 {
 	Locks *locks = arg;
 	int timeout_ms = LockTimeout;
 
-	if (locks->backs_off)
-		LockTimeout = locks->is_quick ? QUICK_BACK_OFF_AFTER_MS : BACK_OFF_AFTER_MS;
 	PG_TRY();
 	{
 		lock_in_order(locks);
@@ -115,13 +131,12 @@ static void lock_with_retries(void *arg)
 
 	for (int attempts = 0; attempts < ATTEMPTS_MAX && deadlocks < DEADLOCKS_MAX; attempts++)
 	{
-		/* After the quick attempts a replay stays in the queue, where the guard sees it. */
 		locks->is_quick = attempts < QUICK_ATTEMPTS;
-		locks->backs_off &= locks->is_quick || !apply_active;
 		if (subtransaction_try(lock_tables, ends_only_attempt, locks))
 			return;
-		locks->tables = lcons_oid(locks->busy, list_delete_oid(locks->tables, locks->busy));
-		if (!locks->deadlocked && locks->is_quick)
+		locks->tables = move_partitions_last(list_delete_oid(locks->tables, locks->busy));
+		locks->tables = lcons_oid(locks->busy, locks->tables);
+		if (!locks->deadlocked && (locks->is_quick || apply_active))
 			continue;
 		if (!locks->deadlocked && subtransaction_try(wait_for_holders, is_deadlock, locks))
 			continue;
@@ -143,6 +158,6 @@ void ddl_shards_lock(Oid relid)
 	if (get_rel_relispartition(relid))
 		locks.own = list_concat(locks.own, get_partition_ancestors(relid));
 	locks.backs_off = (!apply_active || apply_prepares) && list_length(locks.tables) > 1;
-	locks.tables = list_concat_unique_oid(locks.tables, locks.own);
+	locks.tables = move_partitions_last(list_concat_unique_oid(locks.tables, locks.own));
 	lock_upgrade_run(lock_with_retries, &locks);
 }
