@@ -164,6 +164,23 @@ def a_reader_of_two_tables_does_not_deadlock_with_a_replicas_switch(c):
 
 
 @test
+def a_replica_locks_no_shard_while_it_waits_for_the_table(c):
+    """A reader of the table locks a shard next. In a transaction block, the rows are gathered."""
+    make(c, "CREATE TABLE few (id smallint PRIMARY KEY)",
+         "SELECT nodedb.create_distributed_table('few', 'id', 2)")
+    locks = ("SELECT count(*) FROM pg_locks WHERE mode = 'AccessExclusiveLock'"
+             " AND relation::regclass::text ~ '^few' AND granted = %s")
+    with c.connect(2) as reader, Session(c, 1, "SET lock_timeout = '1h'") as session:
+        reader.execute("BEGIN; PREPARE f AS TABLE few")
+        session.start("BEGIN; SELECT nodedb.change_shard_count('few', 3); COMMIT")
+        poll("the replica's wait", lambda: local(c, 2, locks % "false") != "0", SECONDS)
+        equal(local(c, 2, locks % "true"), "0")
+        reader.execute("COMMIT")
+        equal(session.end(), "ok")
+    make(c, "DROP TABLE few")
+
+
+@test
 def older_snapshots_get_a_serialization_failure(c):
     make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
          "INSERT INTO old SELECT generate_series(1, 9)")

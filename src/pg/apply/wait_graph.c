@@ -31,6 +31,7 @@
 #define TABLE_CHECK_FROM_MS 20
 #define CHECK_AGAIN_MS 1000
 #define GRANT_AGAIN_MS 1
+#define UPGRADE_CHECK_MS 100
 
 /* When each process's current wait is to be checked next. */
 typedef struct CheckSchedule
@@ -53,6 +54,23 @@ typedef struct Collection
 static bool is_applier(int pid)
 {
 	return database_workers_is_applier(pid) || parallel_is_worker(pid);
+}
+
+/* A reader's branch can deadlock with the sharding of its table, while all writers wait. */
+static bool is_branch_behind_upgrade(PGPROC *proc)
+{
+	const LOCK *lock = *(LOCK *volatile *) &proc->waitLock;
+	SharedVisit visit;
+	NdNodeId node;
+	int pid;
+
+	if (lock == NULL || !link_find_coordinator(proc->pid, &node, &pid))
+		return false;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (lock_shared_visit(i, &visit) && visit.note.upgrades && visit.state != VISIT_LEFT &&
+			visit.relid == lock->tag.locktag_field2)
+			return proc->waitLockMode == AccessShareLock;
+	return false;
 }
 
 /* Read a process's wait, except its age and a heavyweight lock's target. False if it has none. */
@@ -80,6 +98,8 @@ static bool read_wait(PGPROC *proc, LockWait *wait, LockSpec *last_row)
 	wait->pid = (uint32) pid;
 	if (wait->timeout_ms == 0)
 		wait->timeout_ms = (uint32) DeadlockTimeout;
+	if (is_branch_behind_upgrade(proc))
+		wait->timeout_ms = Min(wait->timeout_ms, UPGRADE_CHECK_MS);
 	return wait->id != 0;
 }
 
@@ -90,7 +110,7 @@ static long age_ms(const LockWait *wait, TimestampTz now)
 
 static long next_due_ms(const LockWait *wait, long age)
 {
-	long next = age + CHECK_AGAIN_MS;
+	long next = age + Min(CHECK_AGAIN_MS, Max(UPGRADE_CHECK_MS, (long) wait->timeout_ms));
 
 	if (wait->kind == LOCK_WAIT_TABLE)
 		next = Min(next, Max(TABLE_CHECK_FROM_MS, 2 * age));
@@ -223,6 +243,22 @@ static bool serves_a_visit(const Collection *c, int pid)
 	return is_applier(pid) || is_queue_worker(c, pid);
 }
 
+/* The applier lends such a process the lock, whoever is ahead of it in the queue (lending.h). */
+static bool passes_queue(const Collection *c, const LockInstanceData *waiter)
+{
+	NdNodeId node = nodedb_shared->self;
+	uint32 pid = (uint32) waiter->leaderPid;
+
+	if (!name_coordinator(&node, &pid))
+		return false;
+	for (const SharedVisit *visit = c->visits; visit < c->visits + c->visit_count; visit++)
+		if (visit->state == VISIT_ACTIVE && visit->progress == VISIT_LOCKED &&
+			is_on_table(waiter, visit) && visit->id.node == node &&
+			locks_owner_pid(visit->id.owner) == pid)
+			return true;
+	return false;
+}
+
 /* PostgreSQL does not show the order of a queue. It is nearly always that of the start times. */
 static void add_edges_to_processes(const Collection *c, const LockInstanceData *waiter)
 {
@@ -240,7 +276,7 @@ static void add_edges_to_processes(const Collection *c, const LockInstanceData *
 				other->locktag.locktag_type == LOCKTAG_RELATION &&
 				DoLockModesConflict(other->waitLockMode, waiter->waitLockMode) &&
 				!wait_graph_holds_conflicting(waiter, other->waitLockMode) &&
-				!serves_a_visit(c, other->pid);
+				!serves_a_visit(c, other->pid) && !passes_queue(c, waiter);
 		if (holds || ahead)
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,

@@ -22,6 +22,7 @@
 #include "ddl.h"
 #include "locked_rows.h"
 #include "row_access.h"
+#include "shard_lock.h"
 
 #include "state/replica/held_rows.h"
 #include "placement.h"
@@ -203,7 +204,10 @@ Oid gather_begin_move(const DdlCommand *c)
 			gather_keep(relid);
 		return InvalidOid;
 	}
-	LockRelationOid(relid, AccessExclusiveLock);
+	if (IsA(c->stmt, CallStmt))
+		ddl_shards_lock(relid);
+	else
+		LockRelationOid(relid, AccessExclusiveLock);
 	sources = tables_with_storage(relid, AccessExclusiveLock);
 	ddl_rewrite_announce(sources);
 	if (IsA(c->stmt, SecLabelStmt))

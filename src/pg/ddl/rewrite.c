@@ -23,6 +23,7 @@
 #include "ddl_internal.h"
 #include "folding.h"
 #include "gather.h"
+#include "shard_lock.h"
 #include "locked_rows.h"
 #include "replayable.h"
 #include "preexisting.h"
@@ -742,6 +743,8 @@ ddl_rewrite_empty(const DdlRecord *r)
 			ereport(ERROR,
 					(errcode(ERRCODE_UNDEFINED_TABLE),
 					 errmsg("replicated table \"%s.%s\" does not exist", r->keys[i], r->values[i])));
+		if (i == 0)
+			ddl_shards_lock_before_emptying(relid);
 		ddl_empty_table(relid);
 	}
 	if (replicas_are_partial())

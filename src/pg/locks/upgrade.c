@@ -56,6 +56,17 @@ void lock_upgrade_run(void (*run)(void *arg), void *arg)
 	PG_END_TRY();
 }
 
+bool lock_upgrade_is_announced(Oid relid)
+{
+	SharedVisit visit;
+
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (lock_shared_visit(i, &visit) && visit.note.upgrades && visit.state == VISIT_ACTIVE &&
+			visit.note.database == databases_current_id() && visit.relid == relid)
+			return true;
+	return false;
+}
+
 /* ---- choosing victims ---- */
 
 /* Returns 0 if the process is not waiting for a lock. */

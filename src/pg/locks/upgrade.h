@@ -25,6 +25,9 @@ extern void lock_upgrade_fail_writers(Oid relid, LOCKMODE mode, const List *tabl
 /* The same for transactions that are waiting for any lock. This ends a longer cycle too. */
 extern void lock_upgrade_fail_waiters(Oid relid, LOCKMODE mode);
 
+/* Whether a command of any node has locked the table, and is going to strengthen that lock. */
+extern bool lock_upgrade_is_announced(Oid relid);
+
 /* For the error hook: turns the 40P01 of such a victim into 40001. */
 extern void lock_upgrade_explain(ErrorData *edata);
 

@@ -119,10 +119,6 @@ extern bool ddl_shards_have_leftovers(void);
 /* The process of a long transaction that uses the table, or 0. Cancels autovacuum. Pass the same variable each time, at first with 0. */
 extern int	ddl_shards_find_blocker(Oid relid, TimestampTz *blocked_since);
 
-/* ---- lock.c ---- */
-/* Locks the table, its shards and the tables that foreign keys connect it with, on this node and in the modes that the switch needs. */
-extern void ddl_shards_lock(Oid relid);
-
 /* ---- switch.c ---- */
 /* Another schema change of these tables is about to run here: the builder of one of them begins anew behind it. */
 extern void ddl_shards_give_way(List *relids);

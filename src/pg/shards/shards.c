@@ -18,6 +18,7 @@
  *
  * A transaction whose snapshot is older gets 40001 (state/replica/resharded.h).
  */
+#include "ddl/shard_lock.h"
 #include "ddl/branches.h"
 #include "ddl/ddl.h"
 #include "ddl/gather.h"

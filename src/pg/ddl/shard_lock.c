@@ -1,7 +1,7 @@
 /*
- * lock.c: takes this node's locks for sharding a table (ddl_shards_lock() in online.h).
+ * shard_lock.c: takes this node's locks for sharding a table (shard_lock.h).
  *
- * The cluster's locks already block the writers (ddl/table_locks.c), but they admit readers because
+ * The cluster's locks already block the writers (table_locks.c), but they admit readers because
  * the builder is one. This step blocks the readers too, at the origin and in each replay.
  *
  * Invariants:
@@ -11,9 +11,13 @@
  *    with the table that was busy. It thereby learns the order in which readers lock them.
  * 3. Apart from that one, partitions follow all other tables, as they do in a query.
  */
-#include "online.h"
+#include "shard_lock.h"
+
+#include "ddl.h"
+#include "ddl_internal.h"
 
 #include "locks/upgrade.h"
+#include "shard_tree.h"
 #include "util/process_mode.h"
 #include "util/subtransaction.h"
 
@@ -160,4 +164,12 @@ void ddl_shards_lock(Oid relid)
 	locks.backs_off = (!apply_active || apply_prepares) && list_length(locks.tables) > 1;
 	locks.tables = move_partitions_last(list_concat_unique_oid(locks.tables, locks.own));
 	lock_upgrade_run(lock_with_retries, &locks);
+}
+
+void ddl_shards_lock_before_emptying(Oid relid)
+{
+	Oid table = shard_tree_is_shard(relid) ? shard_tree_parent(relid) : relid;
+
+	if (lock_upgrade_is_announced(table))
+		ddl_shards_lock(table);
 }
