@@ -240,7 +240,11 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR s.relreplident NOT IN ('d', t.relreplident)
 	OR EXISTS (SELECT FROM unnest(s.relacl) item
 			   WHERE NOT coalesce(t.relacl, acldefault('r', t.relowner)) @> item)
-	OR EXISTS (SELECT FROM pg_description WHERE objoid = s.oid)
+	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
+				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid)
+				UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = s.oid)))
+	OR EXISTS (SELECT FROM pg_opclass WHERE oid = ANY (partclass) AND NOT opcdefault
+			   AND opcnamespace <> 'nodedb'::regnamespace)
 	OR EXISTS (SELECT FROM pg_depend WHERE classid = s.tableoid AND objid IN (s.oid, t.oid) AND deptype = 'e')
 	OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped
 			   GROUP BY attname
@@ -250,6 +254,7 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
 				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
+					 OR a.attcompression NOT IN ('', p.attcompression)
 					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
 	-- Everything that depends on the shard must have come from its table.
 	OR EXISTS (SELECT FROM pg_depend d
@@ -267,9 +272,29 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 			   WHERE indrelid = s.oid AND indisvalid AND (indisclustered OR NOT EXISTS (
 					SELECT FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhparent
 					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions)))
+	-- A truncated index name lacks the shard's number, so a restore could take it from another index.
+	OR EXISTS (SELECT FROM pg_index x JOIN pg_class i ON i.oid = indexrelid
+			   WHERE indrelid = s.oid AND CASE WHEN octet_length(i.relname) >= 60 AND NOT i.relname ^@ s.relname THEN EXISTS (
+					SELECT FROM pg_class o JOIN pg_index y ON y.indexrelid = o.oid
+					WHERE o.relnamespace = i.relnamespace AND octet_length(o.relname) >= 60
+						  AND o.relname ^@ left(i.relname, length(i.relname) * 2 / 5)
+						  AND o.relname ~ '_(idx|p?key|excl)[0-9]*$'
+						  AND NOT EXISTS (SELECT FROM pg_inherits h WHERE (h.inhrelid, h.inhparent)
+										  IN ((y.indrelid, t.oid), (i.oid, o.oid)))) END)
 	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND NOT indisvalid)) $$;
 COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
 GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
+
+-- Release 0.6 marked a table's NOT VALID checks as valid on its shards. Updating pg_class resets caches.
+WITH repaired AS (
+	UPDATE pg_catalog.pg_constraint part SET convalidated = false
+	FROM pg_catalog.pg_partitioned_table JOIN pg_catalog.pg_inherits ON inhparent = partrelid
+		 JOIN pg_catalog.pg_constraint whole ON whole.conrelid = partrelid
+		 JOIN pg_catalog.pg_class s ON s.oid = inhrelid JOIN pg_catalog.pg_am a ON a.oid = s.relam
+	WHERE partstrat = 'h' AND amname = 'nodedb' AND whole.contype <> 'f' AND NOT whole.convalidated
+		  AND part.conrelid = s.oid AND part.conname = whole.conname AND part.convalidated
+	RETURNING part.conrelid)
+UPDATE pg_catalog.pg_class SET relchecks = relchecks WHERE oid IN (SELECT conrelid FROM repaired);
 
 -- ---- planning the shards, and finding the data ----
 

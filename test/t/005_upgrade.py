@@ -204,6 +204,11 @@ def filled_by_the_released_version(c):
     for command in SCHEMA.split(";\n"):
         c.execute(1, command)
     c.execute(2, ROWS)
+    c.execute(1, "CREATE TABLE unchecked AS SELECT 1 AS id, -1 AS n")
+    c.execute(1, "ALTER TABLE unchecked ADD CHECK (n > 0) NOT VALID,"
+                 " ADD CONSTRAINT wrong CHECK (id > 1) NOT VALID")
+    c.execute(1, "SELECT nodedb.create_distributed_table('unchecked', 'id', 2)")
+    c.execute(1, "ALTER TABLE unchecked VALIDATE CONSTRAINT wrong")  # a new node must replay this
     every_kind(c, 3, 1, large=True)
     # An old release refuses CREATE EXTENSION until all nodes have reported their extensions.
     poll("the extensions and their types", lambda: c.execute(3, VALUES_SCHEMA) or True, 90)
@@ -312,6 +317,8 @@ def extension_is_updated_on_all_nodes_by_one_command(c):
         c.execute(3, "ALTER EXTENSION nodedb UPDATE TO '0.4'")  # who joins later has a newer one
     c.execute(2, "ALTER EXTENSION nodedb UPDATE")
     equal(second_lock(c, 1, 2), "f")
+    for i in c:
+        equal(c.value(i, "SELECT count(*) FROM unchecked WHERE n < 0"), "1")
     compare_tables(c, 1)
     before = [len(client.acknowledged) for client in clients]
     poll("all clients go on", lambda: all(

@@ -174,6 +174,8 @@ def a_dump_has_whole_tables(c):
             options += ["--no-security-labels", "--no-table-access-method"]
             equal(*([line for line in dump(*options, other=other) if "setval" not in line]
                     for other in ("", " dbname=" + untidy.DATABASE)), options)
+        equal(dump("-tdumped.firm", "--extra-float-digits=2", other=" application_name=backup"),
+              dump("-tdumped.firm"))
         client("pg_dump", "-ndumped", "-j2", "-Fd", "-f", archive, c.dsn(2))
         for damage, options in (("TRUNCATE firm CASCADE", ["-a", "-tfirm"]),
                                 ("DROP TABLE firm CASCADE", ["-tfirm"]),
@@ -196,6 +198,7 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
         for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
                     "GRANT SELECT ON item_0 TO reader", "GRANT SELECT (v) ON item_0 TO reader",
                     "COMMENT ON TABLE item_0 IS 'x'", "CREATE POLICY p ON item_0",
+                    "COMMENT ON INDEX item_0_pkey IS 'x'",
                     *("ALTER TABLE item_0 " + change for change in (
                         "ADD CHECK (v > 0)", "ALTER v SET DEFAULT 1", "SET (fillfactor = 50)",
                         "ALTER v SET NOT NULL", "CLUSTER ON item_0_pkey"))):
@@ -207,6 +210,47 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
         equal(("v > 0" in dump.stdout, "names of its shards" in dump.stderr), (True, True))
         client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=dump.stdout)
         p.run("TABLE item")
+
+
+@test
+def rows_that_violate_an_unvalidated_check_stay(c):
+    with schema(c, "unchecked", "CREATE TABLE old AS SELECT generate_series(1, 4) t, -1 v;"
+                "ALTER TABLE old ADD CONSTRAINT positive CHECK (v > 0) NOT VALID") as p:
+        p.shard("old")
+        p.run("SELECT * FROM old WHERE v < 0")
+        p.sharded.execute("SET nodedb.shard_online_size = 0")
+        p.sharded.execute("SELECT nodedb.change_shard_count('old', 4, false)")
+        p.run("SELECT * FROM old WHERE v < 0")
+        p.fail("23514", "ALTER TABLE old VALIDATE CONSTRAINT positive")
+        dump_and_restore(c, "unchecked")
+        p.run("TABLE old")
+
+
+@long_test
+def hidden_objects_take_no_names_from_a_dump(c):
+    log, day = "log" * 11, "day" * 11
+    with schema(c, "crowded", f"""CREATE TABLE firm (t int PRIMARY KEY);
+            CREATE TABLE item (t int REFERENCES firm REFERENCES firm ON DELETE CASCADE);
+            CREATE TABLE {log} (t int, {day} int, UNIQUE (t, {day})) PARTITION BY LIST ({day});
+            CREATE TABLE {log}_a PARTITION OF {log} FOR VALUES IN (1);
+            CREATE TABLE {log}_b PARTITION OF {log} DEFAULT""") as p:
+        p.shard("firm", log)
+        client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1),
+               text="DROP SCHEMA crowded CASCADE;" + client("pg_dump", "-ncrowded", c.dsn(2)))
+        p.run("ALTER TABLE item RENAME CONSTRAINT item_t_fkey TO item_t_fkey2",
+              LISTINGS[1], LISTINGS[-1])
+    same_schema(c)
+
+
+@test
+def a_dump_that_is_older_than_the_shards_fails(c):
+    with schema(c, "stale", SHOP) as p, c.connect(1) as old:
+        p.shard("item")
+        snapshot = old.value("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()")
+        p.sharded.execute("SELECT nodedb.change_shard_count('item', 4, false)")
+        dump = subprocess.run([BIN + "/pg_dump", "-snstale", "--snapshot", snapshot, c.dsn(1)],
+                              text=True, capture_output=True)
+        equal((dump.returncode, "could not serialize" in dump.stderr), (1, True), dump.stderr)
 
 
 @test

@@ -25,6 +25,8 @@ def make(c, *commands):
 def dump(c, i):
 	"""The schema of a node and its roles, as pg_dump writes them."""
 	command = [BIN + "/pg_dump", "--schema-only", c.dsn(i)]
+	if c.value(i, "SELECT current_setting('nodedb.show_shards', true)", consistency="local"):	# since 0.7
+		command[-1] += " options=-cnodedb.show_shards=on"
 	roles = [BIN + "/pg_dumpall", "--roles-only", "-d", c.dsn(i)]
 	text = "".join(subprocess.run(x, check=True, stdout=subprocess.PIPE, text=True, env=dict(os.environ, PGTZ="UTC")).stdout for x in (command, roles))
 	return "\n".join(line for line in text.splitlines() if not re.match(r"\\(un)?restrict ", line))	# a random word against injection

@@ -41,7 +41,7 @@ extern bool shard_dump_is_running(void);
 extern void shard_dump_adapt_query(Query *query, bool database_has_shards);
 /* Returns NULL unless the relation is a merged table of this dump, or one of its shards. */
 extern const ViewedRelation *shard_dump_find(Oid relid);
-extern void shard_dump_warn_of_shards(const LockStmt *stmt);
+extern void shard_dump_check_locked(const LockStmt *stmt);
 
 /* Shard a table as its label says. Returns false for any other label. */
 extern bool shard_dump_restore_label(const SecLabelStmt *stmt);

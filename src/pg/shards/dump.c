@@ -16,6 +16,7 @@
 #include "layout.h"
 #include "placement.h"
 #include "shard_tree.h"
+#include "state/replica/resharded.h"
 #include "util/catalog_scan.h"
 #include "util/hash_table.h"
 #include "util/relation_name.h"
@@ -42,6 +43,7 @@
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/varlena.h"
 
@@ -73,8 +75,7 @@ static void begin_dump(void)
 bool shard_dump_is_running(void)
 {
 	return strncmp(application_name, "pg_dump", strlen("pg_dump")) == 0 ||
-		   (!synchronize_seqscans &&
-			strcmp(GetConfigOption("extra_float_digits", false, false), "3") == 0);
+		   (!synchronize_seqscans && XactReadOnly && IsolationUsesXactSnapshot());
 }
 
 const ViewedRelation *shard_dump_find(Oid relid)
@@ -263,7 +264,7 @@ void shard_dump_adapt_query(Query *query, bool database_has_shards)
 }
 
 /* pg_dump locks the tables that it has selected. It prints a warning only with --verbose. */
-void shard_dump_warn_of_shards(const LockStmt *stmt)
+void shard_dump_check_locked(const LockStmt *stmt)
 {
 	ListCell *cell;
 
@@ -271,14 +272,18 @@ void shard_dump_warn_of_shards(const LockStmt *stmt)
 	{
 		Oid relid = RangeVarGetRelid(lfirst(cell), NoLock, true);
 
+		/* Even a dump without rows would lack the bounds and indexes of the former shards. */
+		if (get_rel_relispartition(relid))
+			resharded_check(relid, GetTransactionSnapshot());
 		if (shard_dump_find(relid) == NULL && shard_tree_is_sharded(relid))
-			ereport(WARNING,
-					(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
-							get_rel_name(relid)),
-					 errdetail("The table is too large to restore in one transaction, or a shard "
-							   "has been changed or selected by name."),
-					 errhint("With pg_restore -t, also name the shards. To accept this, set "
-							 "nodedb.show_shards to on.")));
+			ereport(
+				WARNING,
+				(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
+						get_rel_name(relid)),
+				 errdetail("The table is too large to restore in one transaction, its index names "
+						   "are too long, or a shard has been changed or selected by name."),
+				 errhint("With pg_restore -t, also name the shards. To accept this, set "
+						 "nodedb.show_shards to on.")));
 	}
 }
 

@@ -288,6 +288,8 @@ check_constraints(const Sharding *p)
 			refuse(p->relid, psprintf("Constraint \"%s\" is marked NO INHERIT.", NameStr(form->conname)), "Drop it and add it again without NO INHERIT.");
 		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated && !apply_active && !not_valid_is_supported())
 			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or upgrade nodedb on all nodes.");
+		if (form->contype != CONSTRAINT_FOREIGN && !form->convalidated && !apply_active && !shard_tree_is_supported())
+			refuse(p->relid, psprintf("Constraint \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or update extension nodedb to version 0.7.");
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -461,17 +463,27 @@ hand_statistics_down(Oid relid)
 	}
 }
 
-/* PostgreSQL may take a new partition's foreign keys for valid, because it expects no rows. */
+/* PostgreSQL takes a new partition's constraints for valid, because it expects no rows. The planner would then skip the rows that violate a check. */
 static void
-hand_validity_down(Oid relid)
+hand_validity_down(Oid relid, const Oid *shards, int n_shards)
 {
-	Relation	rel = table_open(relid, NoLock);
-	List	   *keys = copyObject(RelationGetFKeyList(rel));
-	ListCell   *lc;
+	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintRelidTypidNameIndexId, Anum_pg_constraint_conrelid, relid);
+	/* The update to 0.7 repairs older shards, but a new node has run it before it replays their commands. */
+	bool		is_updated = OidIsValid(shard_tree_function("shard_parent_name"));
+	HeapTuple	tuple;
 
-	table_close(rel, NoLock);
-	foreach(lc, keys)
-		not_valid_propagate(((ForeignKeyCacheInfo *) lfirst(lc))->conoid);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
+
+		if (form->contype == CONSTRAINT_FOREIGN)
+			not_valid_propagate(form->oid);
+		else if (!form->convalidated && is_updated)
+			for (int i = 0; i < n_shards; i++)
+				not_valid_mark(get_relation_constraint_oid(shards[i], NameStr(form->conname), false), false);
+	}
+	catalog_scan_end(scan);
+	CommandCounterIncrement();
 }
 
 /* By which its rows are found, when it has no primary key. */
@@ -586,7 +598,7 @@ distribute(const Sharding *p, Rows rows)
 	heap = ddl_shards_to_partitioned(p->relid, &p->key);
 	shards = make_partitions(p, options, rows == ROWS_PREPARED);
 	hand_statistics_down(p->relid);
-	hand_validity_down(p->relid);
+	hand_validity_down(p->relid, shards, p->n_shards);
 	shard_privileges_pass_down(p->relid);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(p->relid, shards, p->n_shards);

@@ -245,8 +245,12 @@ void shard_statements_utility(UtilityCall *call)
 		copy->attlist = NIL;
 	}
 	if (IsA(stmt, LockStmt))
-		shard_dump_warn_of_shards((LockStmt *) stmt);
-	else if (IsA(stmt, GrantStmt))
+	{
+		utility_next(call);
+		shard_dump_check_locked((LockStmt *) stmt);
+		return;
+	}
+	if (IsA(stmt, GrantStmt))
 		shard_overloads_adapt_grant(call);
 	if (call->context != PROCESS_UTILITY_SUBCOMMAND && !apply_active && !creating_extension)
 	{
