@@ -15,11 +15,13 @@
 
 #include "ddl/global_index.h"
 #include "ddl/shard_errors.h"
+#include "redirect/redirect.h"
 #include "scale/keys/keys.h"
 #include "scale/remote/write_queue.h"
 #include "scale/tenant/tenant.h"
 #include "shards/as_table.h"
 #include "shards/partitioned.h"
+#include "shards/upgrade.h"
 #include "state/member/conversion.h"
 #include "state/replica/resharded.h"
 #include "shmem.h"
@@ -34,6 +36,7 @@
 #include "optimizer/planner.h"
 #include "parser/analyze.h"
 #include "storage/ipc.h"
+#include "utils/fmgroids.h"
 
 /* The hooks that nodedb has found, or PostgreSQL's own functions. */
 typedef struct OtherHooks
@@ -470,13 +473,27 @@ static void conversion_utility(PlannedStmt *pstmt, const char *source, bool read
 							   ProcessUtilityContext context, ParamListInfo params,
 							   QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
+	static UtilityHook *const rows[] = {shard_upgrade_utility, global_index_utility,
+										earlier_utility};
+
 	if (read_only_tree || conversion_adapt_command(pstmt->utilityStmt))
-		earlier.utility(pstmt, source, read_only_tree, context, params, env, dest, qc);
+		utility_next(
+			&(UtilityCall){pstmt, source, read_only_tree, context, params, env, dest, qc, rows});
+}
+
+static void conversion_object_access(ObjectAccessType access, Oid catalog, Oid object, int subid,
+									 void *arg)
+{
+	global_index_object_access(access, catalog, object, subid, arg);
+	if (earlier.object_access != NULL)
+		earlier.object_access(access, catalog, object, subid, arg);
 }
 
 void hooks_install_for_conversion(void)
 {
 	INSTALL(ProcessUtility_hook, conversion_utility, earlier.utility, standard_ProcessUtility);
+	INSTALL(object_access_hook, conversion_object_access, earlier.object_access, NULL);
+	(void) addresses_replace_builtin(F_BTHANDLER, global_index_btree_handler);
 }
 
 void hooks_install(void)

@@ -52,6 +52,11 @@ CREATE TABLE scratch (n int);
 CREATE MATERIALIZED VIEW total AS SELECT count(*) FROM scratch;
 CREATE TABLE spread (id int PRIMARY KEY, n int);
 INSERT INTO spread SELECT g, 0 FROM generate_series(1, 20) g;
+CREATE EXTENSION btree_gist;
+CREATE TABLE booking (id int PRIMARY KEY, room int, days int4range,
+                      EXCLUDE USING gist (room WITH =, days WITH &&));
+INSERT INTO booking VALUES (0, 1, '[1,3)');
+ALTER TABLE booking ADD FOREIGN KEY (id) REFERENCES spread NOT VALID;
 CREATE FUNCTION twice(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2 * $1; END';
 CREATE INDEX ON scratch (twice(n));
 CREATE FOREIGN DATA WRAPPER wrapper;
@@ -101,6 +106,7 @@ def old_cluster(major, nodes=3, conf=()):
         sql(c, 1, SCHEMA)
         sql(c, 1, "DROP TABLE gone")
         sql(c, 1, "SELECT nodedb.create_distributed_table('spread', 'id', 2)")
+        sql(c, 1, "SELECT nodedb.create_distributed_table('booking', 'room', 2)")
         for server in c.servers.values():
             os.chmod(server.log, 0o666)     # so that the command keeps using it
         yield c
@@ -173,6 +179,8 @@ def upgrade_and_compare(c, i):
     assert sql(c, i, "SELECT 1 FROM pg_stats WHERE tablename = 'pinned%d'" % i)
     equal(len(sql(c, i, "DELETE FROM pinned%d WHERE ctid = '%s' RETURNING 1" % (i, ctid))), 1)
     equal({row[0] for row in sql(c, i, MARKS)} ^ before, set())
+    for sqlstate, row in ("23505", "0, 3"), ("23P01", "1, 1"), ("23503", "99, 3"):
+        fails(sqlstate, sql, c, i, "INSERT INTO booking VALUES (%s, '[2,4)')" % row)
     equal(c.value(i, "SELECT count(*) FROM note", database="unrelated"), "100")
     equal([name[:5] for name in os.listdir(server.dir + "/spare")], ["PG_18"])
     equal(glob.glob(server.data + "/*upgrad*"), [])

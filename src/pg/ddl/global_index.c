@@ -8,13 +8,14 @@
  * Invariants:
  * 1. Only the keys of hash-partitioned tables are hidden. Their bounds do not depend on the columns.
  * 2. No query and no other command is planned or run while a key is hidden.
- * 3. A replay accepts whatever its origin has accepted.
+ * 3. A replay accepts whatever its origin has accepted, and so does pg_upgrade.
  */
 #include "global_index.h"
 
 #include "ddl.h"
 
 #include "state/member/cluster_version.h"
+#include "state/member/conversion.h"
 #include "util/hash_partitions.h"
 #include "util/process_mode.h"
 
@@ -160,7 +161,7 @@ static List *tables_of_command(Node *command)
 	else if (IsA(command, AlterTableStmt))
 		name = table_of_alter((AlterTableStmt *) command);
 	if (name == NULL || creating_extension ||
-		!(apply_active || (ddl_is_running() && cluster_runs_0_7())))
+		!(apply_active || conversion_is_running() || (ddl_is_running() && cluster_runs_0_7())))
 		return NIL;
 	relid = RangeVarGetRelid(name, NoLock, true);
 	if (!OidIsValid(relid) || !SearchSysCacheExists1(PARTRELID, ObjectIdGetDatum(relid)))

@@ -7,6 +7,7 @@
 #include "scope.h"
 #include "session/session.h"
 #include "shard_tree.h"
+#include "state/member/conversion.h"
 #include "util/hash_partitions.h"
 
 #include "access/table.h"
@@ -21,7 +22,7 @@ List *sharded_shards(Oid relid)
 	ListCell *cell;
 
 	if (hash_partition_column(relid) < 0 ||
-		(get_rel_relispartition(relid) &&
+		(get_rel_relispartition(relid) && !conversion_is_running() &&
 		 !(shard_tree_is_sharded(relid) && shard_tree_is_supported())))
 		return NIL;
 	shards = find_inheritance_children(relid, NoLock);
