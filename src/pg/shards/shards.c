@@ -263,7 +263,7 @@ check_indexes(const Sharding *p)
 			global_keys_check_index(lfirst_oid(lc));
 		}
 		if (!index->indisvalid)
-			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop or rebuild the index.");
+			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop the index, and create it again.");
 		index_unshared_refuse(lfirst_oid(lc));
 		ReleaseSysCache(tuple);
 	}
