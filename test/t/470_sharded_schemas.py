@@ -377,6 +377,34 @@ def check_warns(p, sql, text):
 
 
 @test
+def a_row_that_changes_shards_fires_its_update_triggers(c):
+    each = "FOR EACH ROW %s EXECUTE FUNCTION note()"
+    with schema(c, "moving", """
+            CREATE TABLE item (gone int, t int, id int PRIMARY KEY, up int REFERENCES item,
+                               twice int GENERATED ALWAYS AS (2 * t) STORED);
+            ALTER TABLE item DROP gone; CREATE TABLE firm (t int, id int, up int);
+            CREATE TABLE audit (what text);
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit
+                VALUES ((TG_NAME, TG_OP, TG_TABLE_NAME, OLD, NEW)); RETURN NULL; END'""") as p:
+        for table in "item", "firm":
+            p.run(f"""INSERT INTO {table} SELECT g, g, 1 FROM generate_series(1, 12) g;
+                CREATE TRIGGER every AFTER INSERT OR UPDATE OR DELETE ON {table} {each % ""};
+                CREATE TRIGGER high AFTER UPDATE ON {table} {each % "WHEN (new.t > old.id + 1)"};
+                CREATE TRIGGER one AFTER UPDATE OF up ON {table} {each % ""};
+                CREATE CONSTRAINT TRIGGER late AFTER UPDATE ON {table} INITIALLY DEFERRED
+                    {each % ""}""")
+            p.shard(table)
+            merge = (f"MERGE INTO {table} USING (SELECT) s ON true"
+                     " WHEN MATCHED AND id < 9 THEN UPDATE SET t = t + 1")
+            for sql in (f"UPDATE {table} SET t = t + id % 3", merge,
+                        f"UPDATE {table} SET t = t + 1, up = 2; UPDATE {table} SET t = -t",
+                        f"WITH m AS (UPDATE {table} SET t = 5 RETURNING *) TABLE m"):
+                p.run(sql, "DELETE FROM audit RETURNING *")
+            p.run(f"UPDATE {table} SET t = id")
+            fails("0A000", p.sharded.execute, merge + " WHEN MATCHED THEN DELETE")
+
+
+@test
 def triggers_see_the_table_and_no_false_events(c):
     with schema(c, "audited", f"""
             CREATE TABLE log (t int, id int, day date) PARTITION BY RANGE (day);
@@ -394,7 +422,7 @@ def triggers_see_the_table_and_no_false_events(c):
         p.run(fill("log", 1), "UPDATE log SET id = 7, t = t",
               "UPDATE log SET day = day + 31, t = 4 - t")
         move = "UPDATE log SET t = 4 - t"
-        for sql in (move, f"WITH m AS ({move}) SELECT", "UPDATE feb SET t = 1 WHERE t = 3",
+        for sql in (move, f"WITH m AS ({move}) SELECT",
                     "MERGE INTO log USING (SELECT) s ON true WHEN MATCHED THEN UPDATE SET t = 1"):
             fails("0A000", p.sharded.execute, sql)
         p.sharded.execute(f"BEGIN; SET nodedb.shard_triggers = on; {move}; ROLLBACK")

@@ -4,11 +4,11 @@
  * Invariants, unless nodedb.shard_triggers is on:
  * 1. A trigger in a procedural language gets the name and OID of the table, not those of the shard.
  * 2. PostgreSQL moves a row by deleting and inserting it, and fires the triggers of those events
- *    instead of AFTER UPDATE. Between shards they are silenced, or else the move is refused.
+ *    instead of AFTER UPDATE. Between shards that is corrected, or else the move is refused.
  */
 #include "as_table.h"
 
-#include "nodedb.h"
+#include "moved_triggers.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 #include "util/hash_table.h"
@@ -153,7 +153,7 @@ typedef struct MoveGuard
 	Relation shard;
 } MoveGuard;
 
-static const char *find_affected_trigger(const TriggerDesc *triggers, bool are_silenced)
+static const char *find_affected_trigger(const TriggerDesc *triggers)
 {
 	char silent = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA
 					  ? TRIGGER_FIRES_ON_ORIGIN
@@ -166,7 +166,7 @@ static const char *find_affected_trigger(const TriggerDesc *triggers, bool are_s
 		if (trigger->tgisclone && !trigger->tgisinternal &&
 			trigger->tgenabled != TRIGGER_DISABLED && trigger->tgenabled != silent &&
 			((TRIGGER_FOR_AFTER(trigger->tgtype) && TRIGGER_FOR_UPDATE(trigger->tgtype)) ||
-			 (!are_silenced && (trigger->tgtype & EVENTS_OF_MOVE) != 0)))
+			 (trigger->tgtype & EVENTS_OF_MOVE) != 0))
 			return trigger->tgname;
 	}
 	return NULL;
@@ -185,12 +185,13 @@ static void silence_triggers(const ResultRelInfo *shard)
 }
 
 /* PostgreSQL routes the row again, and gets the same ResultRelInfo. */
-static ResultRelInfo *find_destination(const MoveGuard *guard, TupleTableSlot *row)
+static RowMove predict_move(const MoveGuard *guard, TupleTableSlot *row)
 {
 	MemoryContext caller = MemoryContextSwitchTo(guard->estate->es_query_cxt);
 	ModifyTableState *modify = guard->modify;
 	ResultRelInfo *root = modify->rootResultRelInfo;
 	TupleConversionMap *map = ExecGetChildToRootMap(guard->result);
+	ResultRelInfo *destination;
 
 	if (modify->mt_partition_tuple_routing == NULL)
 	{
@@ -201,28 +202,32 @@ static ResultRelInfo *find_destination(const MoveGuard *guard, TupleTableSlot *r
 	MemoryContextSwitchTo(caller);
 	if (map != NULL)
 		row = execute_attr_map_slot(map->attrMap, row, modify->mt_root_tuple_slot);
-	return ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, guard->estate);
+	destination =
+		ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, guard->estate);
+	if (destination->ri_PartitionTupleSlot != NULL)
+		row = destination->ri_PartitionTupleSlot;
+	return (RowMove){guard->result, destination, row};
 }
 
 static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 {
 	/* Other statements can also have real deletions and insertions. */
-	bool can_silence = guard->modify->operation == CMD_UPDATE &&
-					   RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table;
-	const char *trigger = find_affected_trigger(guard->result->ri_TrigDesc, can_silence);
-
-	if (trigger == NULL)
+	if ((guard->modify->mt_merge_subcommands & (MERGE_INSERT | MERGE_DELETE)) == 0 &&
+		RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table)
 	{
-		silence_triggers(guard->result);
-		silence_triggers(find_destination(guard, row));
+		RowMove move = predict_move(guard, row);
+
+		silence_triggers(move.source);
+		silence_triggers(move.destination);
+		moved_triggers_expect(guard->modify, move);
 		return;
 	}
-	ereport(ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
-					get_rel_name(table)),
-			 errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.", trigger),
-			 errhint("To accept that, set nodedb.shard_triggers to on.")));
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
+						   get_rel_name(table)),
+					errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.",
+							  find_affected_trigger(guard->result->ri_TrigDesc)),
+					errhint("To accept that, set nodedb.shard_triggers to on.")));
 }
 
 static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
@@ -261,10 +266,10 @@ void shard_triggers_guard_moves(PlanState *state)
 	for (int i = 0; i < modify->mt_nrels; i++)
 	{
 		ResultRelInfo *result = &modify->resultRelInfo[i];
-		const char *trigger = find_affected_trigger(result->ri_TrigDesc, false);
 		MoveGuard *guard;
 
-		if (trigger == NULL || result == modify->rootResultRelInfo)
+		if (find_affected_trigger(result->ri_TrigDesc) == NULL ||
+			result == modify->rootResultRelInfo)
 			continue;
 		guard = MemoryContextAlloc(state->state->es_query_cxt, sizeof(MoveGuard));
 		*guard = (MoveGuard){.state = {.type = T_ExprState, .evalfunc = check_row_stays},
