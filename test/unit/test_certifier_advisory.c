@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "../../src/core/certifier/certifier.h"
+#include "../../src/core/certifier/certifier_int.h"
 #include "nomem_kit.h"
 
 /* of sessions: node, counter; incarnation 1 */
@@ -605,6 +605,201 @@ static void databases_have_their_own_locks(void **state)
 	certifier_destroy(w.c);
 }
 
+static void a_waiter_names_its_blockers(void **state)
+{
+	World w;
+	TxnId blocker;
+	uint64_t at = 0;
+
+	(void) state;
+	begin(&w);
+	for (uint32_t node = 1; node <= 4; node++)
+		(void) take(&w, ID(node, 1), 7, ALONE);
+	assert_false(certifier_advisory_blocker(w.c, 0, &at, &blocker));
+	assert_false(certifier_advisory_blocker(w.c, 4, &at, &blocker));
+	/* The holder and the earlier waiter block the third session, but the later waiter does not. */
+	for (uint32_t node = 1; node <= 2; node++)
+	{
+		assert_true(certifier_advisory_blocker(w.c, 2, &at, &blocker));
+		assert_int_equal(txnid_compare(blocker, ID(node, 1)), 0);
+	}
+	assert_false(certifier_advisory_blocker(w.c, 2, &at, &blocker));
+	certifier_destroy(w.c);
+}
+
+static void the_number_of_sessions_is_limited(void **state)
+{
+	World w;
+
+	(void) state;
+	begin(&w);
+	assert_int_equal(take(&w, ID(1, 1), 7, ALONE), VERDICT_COMMIT);
+	for (uint64_t i = 2; i <= CERTIFIER_ADVISORY_MAX; i++)
+		assert_int_equal(ask(&w, ID(1, i), ENTRY_LOCK_TRY, 7, ALONE), VERDICT_ABORT_RESERVED);
+	assert_int_equal(take(&w, ID(2, 1), 8, ALONE), VERDICT_ABORT_FULL);
+	restore(&w);
+	assert_int_equal(take(&w, ID(1, 1), 7, ALONE), VERDICT_COMMIT);
+	(void) cancel(&w, ID(1, 2));
+	assert_int_equal(take(&w, ID(2, 2), 8, ALONE), VERDICT_COMMIT);
+	certifier_destroy(w.c);
+}
+
+static void a_lost_lock_is_known_before_the_proposal(void **state)
+{
+	World w;
+	NdBuf txn;
+	EntryHeader h;
+
+	(void) state;
+	begin(&w);
+	(void) take(&w, ID(1, 1), 7, ALONE);
+	put_txn(&txn, ID(1, 1), w.number, 5, w.index, 0);
+	assert_int_equal(entry_decode(txn.data, txn.len, &h), ND_OK);
+	assert_false(certifier_is_lost(w.c, &h, &w.v));
+	(void) cancel(&w, ID(1, 1));
+	assert_true(certifier_is_lost(w.c, &h, &w.v));
+	assert_int_equal(w.v.kind, VERDICT_ABORT_UNLOCKED);
+	assert_int_equal(give(&w, &txn), VERDICT_ABORT_UNLOCKED);
+	certifier_destroy(w.c);
+}
+
+/* ---- checkpoints ---- */
+
+/* Shared holders, a waiter, a second database, and an open marker whose commit ends a lock. */
+static void begin_with_open_marker(World *w)
+{
+	begin(w);
+	(void) take(w, ID(1, 1), 7, ALONE);
+	(void) take(w, ID(2, 1), 8, SHARED);
+	(void) take(w, ID(3, 1), 8, SHARED);
+	(void) take_in(w, 512, ID(4, 1), 9);
+	assert_int_equal(marker(w, ID(1, 1), 7), VERDICT_PREPARED);
+	assert_int_equal(take(w, ID(2, 1), 7, ALONE), VERDICT_QUEUED);
+}
+
+static void a_restored_marker_keeps_its_locks(void **state)
+{
+	(void) state;
+	for (int session_ends = 0; session_ends <= 1; session_ends++)
+	{
+		World w;
+
+		begin_with_open_marker(&w);
+		restore(&w);
+		if (session_ends)
+			(void) cancel(&w, ID(1, 1));
+		restore(&w);
+		assert_true(certifier_lock_waits(w.c, ID(2, 1)));
+		assert_int_equal(outcome(&w, ID(1, 1), true), VERDICT_COMMIT);
+		assert_turn(&w, ID(2, 1));
+		certifier_destroy(w.c);
+	}
+}
+
+static NdStatus restore_and_destroy(void *arg)
+{
+	const NdBuf *saved = arg;
+	Certifier *c;
+	NdStatus status = certifier_restore(saved->data, saved->len, &c);
+
+	if (status == ND_OK)
+		certifier_destroy(c);
+	return status;
+}
+
+static void restoring_without_memory_leaks_nothing(void **state)
+{
+	World w;
+	NdBuf saved;
+	long live;
+
+	(void) state;
+	begin_with_open_marker(&w);
+	nd_buf_init(&saved);
+	assert_int_equal(certifier_save(w.c, &saved), ND_OK);
+	live = nomem_live();
+	assert_true(nomem_call(restore_and_destroy, NULL, &saved) > 0);
+	assert_int_equal(nomem_live(), live);
+	nd_buf_free(&saved);
+	certifier_destroy(w.c);
+}
+
+static void expect_damaged_checkpoint(World *w)
+{
+	NdBuf saved;
+
+	nd_buf_init(&saved);
+	assert_int_equal(certifier_save(w->c, &saved), ND_OK);
+	assert_int_equal(restore_and_destroy(&saved), ND_DAMAGED);
+	nd_buf_free(&saved);
+	certifier_destroy(w->c);
+}
+
+#define expect_refused(w, field, value)                                                            \
+	(begin_with_open_marker(w), (w)->c->field = (value), expect_damaged_checkpoint(w))
+
+static void impossible_states_are_not_restored(void **state)
+{
+	World w;
+
+	(void) state;
+	expect_refused(&w, advisory.sessions[0].index, 0);
+	expect_refused(&w, advisory.sessions[1].txn, ID(1, 1)); /* a duplicate */
+	expect_refused(&w, advisory.sessions[2].over, true);	/* no marker keeps it */
+	expect_refused(&w, advisory.locks[0].ends, 9);			/* no such marker */
+	expect_refused(&w, advisory.locks[2].txn, ID(2, 9));	/* no such session */
+	expect_refused(&w, advisory.locks[1].waits, false);		/* two exclusive holders */
+	expect_refused(&w, advisory.locks[3].waits, true);		/* nothing blocks it */
+	expect_refused(&w, markers[0].session, ID(1, 9));
+	expect_refused(&w, markers[0].session, ID(3, 1)); /* it ends another session's lock */
+}
+
+static void flip_and_seal(NdBuf *saved, size_t bit)
+{
+	saved->data[bit / 8] ^= (uint8_t) (1 << bit % 8);
+	saved->len -= 8;
+	nd_buf_u64(saved, nd_checksum(saved->data, saved->len, 0));
+}
+
+static void a_changed_checkpoint_is_refused_or_saved_identically(void **state)
+{
+	(void) state;
+	for (int relayed = 0; relayed <= 1; relayed++)
+	{
+		World w;
+		NdBuf saved;
+		NdBuf again;
+
+		begin_with_open_marker(&w);
+		w.c->relayed = relayed;
+		nd_buf_init(&saved);
+		nd_buf_init(&again);
+		assert_int_equal(certifier_save(w.c, &saved), ND_OK);
+		certifier_destroy(w.c);
+		/* The first 48 bits are the magic number and the version. */
+		for (size_t bit = 48; bit < 8 * (saved.len - 8); bit++)
+		{
+			NdStatus status;
+
+			flip_and_seal(&saved, bit);
+			status = certifier_restore(saved.data, saved.len, &w.c);
+			if (status != ND_DAMAGED)
+			{
+				assert_int_equal(status, ND_OK);
+				nd_buf_reset(&again);
+				assert_int_equal(certifier_save(w.c, &again), ND_OK);
+				assert_int_equal(again.len, saved.len);
+				assert_memory_equal(again.data, saved.data, saved.len);
+				certifier_destroy(w.c);
+			}
+			flip_and_seal(&saved, bit);
+		}
+		assert_int_equal(restore_and_destroy(&saved), ND_OK);
+		nd_buf_free(&saved);
+		nd_buf_free(&again);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -620,6 +815,13 @@ int main(void)
 		cmocka_unit_test(databases_have_their_own_locks),
 		cmocka_unit_test(random_histories),
 		cmocka_unit_test(without_memory),
+		cmocka_unit_test(a_waiter_names_its_blockers),
+		cmocka_unit_test(the_number_of_sessions_is_limited),
+		cmocka_unit_test(a_lost_lock_is_known_before_the_proposal),
+		cmocka_unit_test(a_restored_marker_keeps_its_locks),
+		cmocka_unit_test(restoring_without_memory_leaks_nothing),
+		cmocka_unit_test(impossible_states_are_not_restored),
+		cmocka_unit_test(a_changed_checkpoint_is_refused_or_saved_identically),
 	};
 
 	nomem_install();

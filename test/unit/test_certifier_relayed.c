@@ -7,8 +7,10 @@
 #include <string.h>
 #include <cmocka.h>
 
+#include "../../src/core/certifier/resume.h"
 #include "../../src/core/sequencer/sequencer.h"
 #include "certifier_kit.h"
+#include "nomem_kit.h"
 
 static const TxnId first = {1, 1, 1};
 static const TxnId second = {1, 1, 2};
@@ -207,6 +209,27 @@ static void the_sequencer_keeps_a_decision_in_its_checkpoint(void **state)
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, create_certifier, destroy_certifier)
 
+static NdStatus save_resumed(void *out)
+{
+	nd_buf_free(out);
+	return certifier_save_resumed((CertifierLimits){16, 16}, 100, 7, 5, out);
+}
+
+static void resuming_can_be_retried_without_memory(void **state)
+{
+	Certifier *resumed;
+	NdBuf saved;
+
+	(void) state;
+	nd_buf_init(&saved);
+	assert_true(nomem_call(save_resumed, NULL, &saved) > 1);
+	assert_int_equal(certifier_restore(saved.data, saved.len, &resumed), ND_OK);
+	assert_int_equal(certifier_last_index(resumed), 100);
+	assert_int_equal(certifier_decision(resumed), 5);
+	certifier_destroy(resumed);
+	nd_buf_free(&saved);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -217,7 +240,9 @@ int main(void)
 		TEST(a_relayed_entry_has_a_prefix),
 		TEST(decisions_have_one_encoding),
 		TEST(the_sequencer_keeps_a_decision_in_its_checkpoint),
+		TEST(resuming_can_be_retried_without_memory),
 	};
 
+	nomem_install();
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -438,6 +438,68 @@ static void what_a_strike_covers(void **state)
 	assert_false(strike_covers(strikes, 0, 1, 50, 50, 0));
 }
 
+static void the_groups_of_all_parts_must_agree(void **state)
+{
+	static Placement placement = {.active = true};
+
+	(void) state;
+	placement.groups[1] = (GroupPlacement){.count = 1, .replicas = {{1, PLACED_HELD, true, 0}}};
+	placement.groups[3] = (GroupPlacement){.count = 1, .replicas = {{2, PLACED_HELD, true, 0}}};
+	for (int agree = 0; agree <= 1; agree++)
+	{
+		Disputes *d = of(5);
+
+		disputes_placement(d, &placement);
+		members(d, 5, 0);
+		say(d, 1, DISPUTE_CANNOT);
+		assert_int_equal(outcome(d), DISPUTE_OPEN);
+		say(d, 2, agree ? DISPUTE_CANNOT : DISPUTE_HOLDS);
+		assert_int_equal(outcome(d), agree ? DISPUTE_VOIDED : DISPUTE_OPEN);
+		disputes_destroy(d);
+	}
+}
+
+static void former_members_make_room_for_a_voter(void **state)
+{
+	Disputes *d = of(3);
+
+	(void) state;
+	say(d, 1, DISPUTE_CANNOT);
+	for (NdNodeId node = 1000; node < 1000 + RAFT_MEMBERS_MAX; node++)
+		say(d, node, DISPUTE_CANNOT);
+	assert_int_equal(disputes_find(d, E)->n_opinions, RAFT_MEMBERS_MAX);
+	assert_int_equal(outcome(d), DISPUTE_OPEN);
+	say(d, 2, DISPUTE_CANNOT);
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	disputes_destroy(d);
+}
+
+static void discard_on_a_single_node(void *arg)
+{
+	Disputes *d;
+	NdStatus status;
+
+	(void) arg;
+	if (disputes_create(&d) != ND_OK)
+		return;
+	disputes_require_discard(d);
+	status = say_number(d, 1, 1, 1, DISPUTE_DISCARD, E);
+	assert_int_equal(status, nomem_failed() ? ND_NOMEM : ND_OK);
+	if (status == ND_NOMEM)
+	{
+		assert_null(disputes_find(d, E));
+		say(d, 1, DISPUTE_DISCARD);
+	}
+	assert_int_equal(outcome(d), DISPUTE_VOIDED);
+	disputes_destroy(d);
+}
+
+static void a_discard_without_memory_changes_nothing(void **state)
+{
+	(void) state;
+	assert_true(nomem_each(discard_on_a_single_node, NULL, 1) > 1);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -455,6 +517,9 @@ int main(void)
 		cmocka_unit_test(earlier_disputes_block_no_later_one),
 		cmocka_unit_test(entries_still_stand_after_the_last_discard),
 		cmocka_unit_test(what_a_strike_covers),
+		cmocka_unit_test(the_groups_of_all_parts_must_agree),
+		cmocka_unit_test(former_members_make_room_for_a_voter),
+		cmocka_unit_test(a_discard_without_memory_changes_nothing),
 	};
 
 	nomem_install();

@@ -661,6 +661,35 @@ static void txnid_order(void **state)
 	assert_true(txnid_compare((TxnId) {2, 2, 2}, (TxnId) {2, 2, 1}) > 0);
 }
 
+static void locks_need_a_session_and_a_known_mode(void **state)
+{
+	EntryKey	unknown = {7, (LOCK_PAIR | LOCK_EXCLUSIVE) + 1};
+	const EntryLocks under[] = {{{1, 1, 1}, 1, NULL, 0}, {{0, 1, 1}, 1, NULL, 0}, {{1, 1, 0}, 1, NULL, 0}, {{1, 1, 1}, 1, &unknown, 1}};
+
+	(void) state;
+	for (size_t i = 0; i < sizeof(under) / sizeof(under[0]); i++)
+	{
+		NdBuf		buf;
+
+		nd_buf_init(&buf);
+		assert_int_equal(entry_encode_locked(&buf, 0, &under[i], (TxnId) {1, 1, 2}, 5, NULL, 0, 0, NULL, 0, NULL, 0), i == 0 ? ND_OK : ND_INVALID);
+		nd_buf_free(&buf);
+	}
+}
+
+static void the_relay_prefix_needs_a_known_format(void **state)
+{
+	uint8_t		bytes[1 + sizeof(golden)] = {ENTRY_FORMAT_RELAYED};
+	EntryHeader h;
+
+	(void) state;
+	memcpy(bytes + 1, golden, sizeof(golden));
+	bytes[1] = ENTRY_FORMAT_RELAYED;
+	assert_int_equal(entry_decode(bytes, sizeof(bytes), &h), ND_INVALID);
+	bytes[1] = ENTRY_FORMAT + 1;
+	assert_int_equal(entry_decode(bytes, sizeof(bytes), &h), ND_INVALID);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -679,6 +708,8 @@ int main(void)
 		cmocka_unit_test(accepted_bytes_are_canonical),
 		cmocka_unit_test(conflict_tables),
 		cmocka_unit_test(txnid_order),
+		cmocka_unit_test(locks_need_a_session_and_a_known_mode),
+		cmocka_unit_test(the_relay_prefix_needs_a_known_format),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -399,6 +399,54 @@ static void test_backlog_is_bounded_with_different_groups(void **state)
 	}
 }
 
+static void test_own_backlog(void **state)
+{
+	FlowBacklog b = {0};
+
+	(void) state;
+	/* The node applies two entries per millisecond. */
+	for (uint64_t ms = 100; ms <= 1000; ms += 100)
+		flow_backlog_note(&b, ms, 2 * ms, 600);
+	assert_int_equal(b.catch_up_ms, 300);
+	flow_backlog_note(&b, 1001, 2000, 9000); /* too soon for a measurement */
+	assert_int_equal(b.catch_up_ms, 300);
+	flow_backlog_note(&b, 1500, 2000, 600);
+	assert_int_equal(b.catch_up_ms, 500);
+	assert_false(b.is_stuck);
+	flow_backlog_note(&b, 1000 + FLOW_STUCK_MS, 2000, 600);
+	assert_true(b.is_stuck);
+	flow_backlog_note(&b, 1100 + FLOW_STUCK_MS, 2600, 0);
+	assert_int_equal(b.catch_up_ms, 0);
+	assert_false(b.is_stuck);
+}
+
+/* This node stays at position 10, while a voter applies one entry per millisecond. */
+static double pace_of_idle_node(bool partial, uint64_t lag)
+{
+	static FlowControl control;
+
+	memset(&control, 0, sizeof(control));
+	for (uint64_t ms = REPORT_MS; ms <= 2000; ms += REPORT_MS)
+	{
+		FlowReport report = {.node = 2, .id = ms, .applied = ms, .partial = partial, .lag = lag};
+
+		flow_control_step(&control, (FlowPoint){.ms = ms, .position = 10}, &report, 1, false);
+	}
+	return control.pace;
+}
+
+static void test_voter_that_is_ahead_delays_no_commit(void **state)
+{
+	(void) state;
+	assert_true(pace_of_idle_node(false, 0) == 0);
+}
+
+static void test_idle_node_assumes_ordinary_entries(void **state)
+{
+	(void) state;
+	assert_true(pace_of_idle_node(true, 5000) == WORK * 0.5);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -414,6 +462,9 @@ int main(void)
 		cmocka_unit_test(test_delay_is_limited),
 		cmocka_unit_test(test_different_groups_are_no_backlog),
 		cmocka_unit_test(test_backlog_is_bounded_with_different_groups),
+		cmocka_unit_test(test_own_backlog),
+		cmocka_unit_test(test_voter_that_is_ahead_delays_no_commit),
+		cmocka_unit_test(test_idle_node_assumes_ordinary_entries),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

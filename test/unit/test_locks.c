@@ -4,6 +4,7 @@
  * An event such as "granted 21.1 @3" names the owner, the number of its lock and the index to apply.
  */
 #include "locks_kit.h"
+#include "nomem_kit.h"
 
 #include "../../src/core/locks/attach.h"
 
@@ -813,6 +814,40 @@ static void many_locks_and_recalls_take_linear_time(void **state)
 	assert_in_range(kit.sent_bytes, lock_count, 80 * lock_count);
 }
 
+static void only_the_newest_lock_is_an_anchor(void **state)
+{
+	(void) state;
+	ask(21, 100, LOCKS_VALUE, 0);
+	ask(21, 101, LOCKS_VALUE, 0);
+	expect("granted 21.1; granted 21.2");
+	assert_false(attach(5));
+}
+
+static void nothing_is_attached_without_memory(void **state)
+{
+	bool attached;
+
+	(void) state;
+	ask(21, 100, LOCKS_VALUE, 0);
+	expect("granted 21.1");
+	nomem_fail(1, NOMEM_ALL);
+	attached = attach(5);
+	nomem_fail(0, 0);
+	assert_false(attached);
+	assert_true(attach(5));
+}
+
+static void the_next_message_reveals_a_lost_grant(void **state)
+{
+	(void) state;
+	kit.lose[1][2] = 1;
+	ask(21, 5, UPDATE, 0);
+	expect("");
+	ask(22, 6, UPDATE, 0);
+	kit_ticks(2);
+	expect("granted 21.1; granted 22.1");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -862,7 +897,11 @@ int main(void)
 		KIT_TEST(lost_messages_are_repaired),
 		KIT_TEST(an_idle_cluster_sends_nothing),
 		KIT_TEST(many_locks_and_recalls_take_linear_time),
+		KIT_TEST(only_the_newest_lock_is_an_anchor),
+		KIT_TEST(nothing_is_attached_without_memory),
+		KIT_TEST(the_next_message_reveals_a_lost_grant),
 	};
 
+	nomem_install();
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

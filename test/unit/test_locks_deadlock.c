@@ -249,6 +249,45 @@ static void any_node_can_show_the_waits(void **state)
 	expect("2 waits 21>31 31>21");
 }
 
+static void a_cycle_with_a_reservation_is_reported(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 500, 1000)->kind = LOCKS_KIND_RESERVATION;
+	expect_verdicts("reservation 21; victim 21");
+}
+
+static void a_reservation_outside_the_cycle_is_not_reported(void **state)
+{
+	(void) state;
+	cross_locks(0);
+	add_wait(21, 1100, 1000);
+	add_wait(31, 500, 1000);
+	add_wait(11, 500, 1000)->kind = LOCKS_KIND_RESERVATION;
+	add_edge(11, 21, 0);
+	expect_verdicts("victim 21");
+}
+
+static void the_same_branch_stands_for_its_coordinator_in_any_order(void **state)
+{
+	(void) state;
+	for (int first = 0; first <= 1; first++)
+	{
+		LockWait waits[2];
+		LockEdge edges[] = {*add_edge(11, 21, LOCKS_EDGE_BRANCH),
+							*add_edge(11, 31, LOCKS_EDGE_BRANCH)};
+		LockGraph graph = {waits, edges, 2, 2};
+
+		waits[first] = (LockWait){.node = 2, .pid = 21};
+		waits[1 - first] = (LockWait){.node = 3, .pid = 31};
+		locks__graph_normalize(&graph);
+		assert_int_equal(graph.wait_count, 1);
+		assert_int_equal(waits[0].pid, 11);
+		assert_int_equal(waits[0].branch_pid, 21);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -266,6 +305,9 @@ int main(void)
 		KIT_TEST(a_silent_node_is_left_out),
 		KIT_TEST(a_report_is_bounded),
 		KIT_TEST(any_node_can_show_the_waits),
+		KIT_TEST(a_cycle_with_a_reservation_is_reported),
+		KIT_TEST(a_reservation_outside_the_cycle_is_not_reported),
+		KIT_TEST(the_same_branch_stands_for_its_coordinator_in_any_order),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

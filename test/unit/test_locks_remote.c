@@ -237,6 +237,27 @@ static void a_branch_behind_an_incomplete_table_lock_is_no_victim(void **state)
 	expect("restart 31");
 }
 
+static void a_commit_without_locks_releases_nothing(void **state)
+{
+	(void) state;
+	ask(21, 5, UPDATE, LOCKS_REMOTE);
+	ask(31, 5, UPDATE, 0);
+	expect("granted 21.1; queued 31.1");
+	locks_committed(locks_of(22), 1, 22, true);
+	expect("");
+	assert_int_equal(locks_count(locks_of(21)), 1);
+}
+
+static void an_invitation_names_the_leader_of_a_known_term(void **state)
+{
+	(void) state;
+	locks_set_leader(locks_of(21), 1, 0, kit.term + 1, 0);
+	elect_without_node_2(3);
+	ask(21, 5, UPDATE, LOCKS_REMOTE);
+	kit_ticks(2);
+	expect("granted 21.1");
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -254,6 +275,8 @@ int main(void)
 		REMOTE_TEST(an_idle_node_costs_no_messages),
 		REMOTE_TEST(a_cycle_through_two_branches_fails_one_branch_at_once),
 		REMOTE_TEST(a_branch_behind_an_incomplete_table_lock_is_no_victim),
+		REMOTE_TEST(a_commit_without_locks_releases_nothing),
+		REMOTE_TEST(an_invitation_names_the_leader_of_a_known_term),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

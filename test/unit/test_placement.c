@@ -506,6 +506,37 @@ static void groups_of_similar_sizes_stay(void **state)
 	assert_stable();
 }
 
+static void a_full_group_gets_no_further_replica(void **state)
+{
+	GroupPlacement g = {.count = RAFT_MEMBERS_MAX};
+
+	(void) state;
+	for (uint32_t i = 0; i < g.count; i++)
+		g.replicas[i] = (PlacedReplica){.node = i + 1, .stage = PLACED_HELD};
+	placement_move(&g, 1, RAFT_MEMBERS_MAX + 1);
+	assert_int_equal(g.count, RAFT_MEMBERS_MAX);
+	assert_null(placement_find(&g, RAFT_MEMBERS_MAX + 1));
+}
+
+static void a_record_with_an_impossible_field_changes_nothing(void **state)
+{
+	static const uint8_t records[][10] = {
+		{0, 4, 1, 2, 0, 0, 0, 3, 0, 0}, /* format 0 */
+		{1, 5, 1, 2, 0, 0, 0, 3, 0, 0}, /* another type */
+		{1, 4, 0, 2, 0, 0, 0, 3, 0, 0}, /* a factor, but not active */
+		{1, 4, 1, 2, 0, 0, 0, 3, 0, RAFT_MEMBERS_MAX + 1},
+	};
+
+	(void) state;
+	start_cluster(2, 0, 3, 1);
+	for (size_t i = 0; i < sizeof(records) / sizeof(records[0]); i++)
+	{
+		assert_int_equal(placement_apply(&plan, records[i], sizeof(records[i])), ND_INVALID);
+		assert_int_equal(plan.factor, 1);
+		assert_int_equal(plan.groups[3].count, 1);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -529,6 +560,8 @@ int main(void)
 		cmocka_unit_test(a_record_with_a_size_has_format_3),
 		cmocka_unit_test(large_groups_are_spread_although_the_numbers_are_even),
 		cmocka_unit_test(groups_of_similar_sizes_stay),
+		cmocka_unit_test(a_full_group_gets_no_further_replica),
+		cmocka_unit_test(a_record_with_an_impossible_field_changes_nothing),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

@@ -4,6 +4,8 @@
  *
  * Node 1 leads. hop() delivers the messages that are in flight, so two hops are one round trip.
  */
+#include "../../src/core/raft/raft_internal.h"
+#include "nomem_kit.h"
 #include "raft_one.h"
 
 #define LEASE_US 200000
@@ -389,6 +391,48 @@ static void test_abandoned_transfer_validates_nothing(void **state)
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
+/* The leader's next update finds its message queue full, and has no memory to enlarge it. */
+static void update_without_memory(void)
+{
+	RaftMessage filler;
+
+	nomem_fail(1, NOMEM_ALL);
+	do
+		filler = raft__message(raft(1), RAFT_MSG_HEARTBEAT, 3);
+	while (raft__send(raft(1), &filler));
+	h_settle(h);
+	nomem_fail(0, 0);
+	h_drop(h, 1, 3);
+	assert_null(h_find(h, RAFT_MSG_APPEND, 1, 2));
+}
+
+static void test_offer_without_memory_is_not_recorded(void **state)
+{
+	(void) state;
+	start_cluster(3);
+	assert_int_equal(h_propose(h, 1, "entry"), ND_OK);
+	hop(1);
+	raft_commit_wanted(raft(1), 2);
+	update_without_memory();
+	assert_int_equal(raft(1)->offered, 0);
+	hop(2);
+	assert_int_equal(commit_of(2), status_of(1).last_index);
+}
+
+static void test_commit_message_without_memory_is_retried(void **state)
+{
+	(void) state;
+	start_cluster(3);
+	assert_int_equal(h_propose(h, 1, "entry"), ND_OK);
+	hop(2);
+	raft_commit_wanted(raft(1), 2);
+	update_without_memory();
+	assert_true(raft(1)->send_retry);
+	assert_int_equal(commit_of(2), commit_of(1) - 1);
+	h_run(h, 1);
+	assert_int_equal(commit_of(2), commit_of(1));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -411,7 +455,10 @@ int main(void)
 		TEST(test_transfer_validates_the_term),
 		TEST(test_deposed_leader_does_not_hand_over),
 		TEST(test_abandoned_transfer_validates_nothing),
+		TEST(test_offer_without_memory_is_not_recorded),
+		TEST(test_commit_message_without_memory_is_retried),
 	};
 
+	nomem_install();
 	return cmocka_run_group_tests(tests, NULL, NULL);
 }

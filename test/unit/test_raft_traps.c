@@ -269,6 +269,41 @@ static void test_vote_survives_a_crash(void **state)
 	assert_true(h_find(h, RAFT_MSG_VOTE_REPLY, 1, 3)->reject);
 }
 
+/* Node 2 has entries 1 and 2 of term 1, and has committed the first. A new leader confirms both and then replaces one. */
+static void expect_freeze(uint64_t index, const char *reason)
+{
+	RaftMessage m = {.type = RAFT_MSG_APPEND, .group = 7, .from = 3, .to = 2, .term = 5, .index = 2, .log_term = 1};
+	RaftEntry	entry = {.index = index, .term = 5, .kind = RAFT_ENTRY_NOOP};
+
+	h_cluster(h, 3);
+	lead(1);
+	h_run(h, 3);
+	h_propose(h, 1, "X");
+	h_settle(h);
+	h_deliver(h, 1, 2);
+	h_drop(h, 0, 0);
+	assert_int_equal(status_of(2).commit, 1);
+	assert_int_equal(raft_step(h->nodes[2].raft, &m), ND_OK);
+	m.index = index - 1;
+	m.log_term = index > 1 ? 1 : 0;
+	m.entries = &entry;
+	m.n_entries = 1;
+	assert_int_equal(raft_step(h->nodes[2].raft, &m), ND_FROZEN);
+	assert_string_equal(raft_frozen_reason(h->nodes[2].raft), reason);
+}
+
+static void test_replacing_a_committed_entry_freezes(void **state)
+{
+	(void) state;
+	expect_freeze(1, "the leader's log conflicts with an entry that is committed on this node");
+}
+
+static void test_replacing_a_matched_entry_freezes(void **state)
+{
+	(void) state;
+	expect_freeze(2, "the leader changed an entry that it had already replicated in this term");
+}
+
 int main(int argc, char **argv)
 {
 	const struct CMUnitTest tests[] = {
@@ -279,6 +314,8 @@ int main(int argc, char **argv)
 		cmocka_unit_test_setup_teardown(test_commit_beyond_what_matched, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_probe_below_commit, setup, teardown),
 		cmocka_unit_test_setup_teardown(test_vote_survives_a_crash, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_replacing_a_committed_entry_freezes, setup, teardown),
+		cmocka_unit_test_setup_teardown(test_replacing_a_matched_entry_freezes, setup, teardown),
 	};
 
 	if (argc > 1)

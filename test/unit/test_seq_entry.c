@@ -217,6 +217,18 @@ static void without_memory(void **state)
 	assert_int_equal(nomem_live(), 0);
 }
 
+static void malformed_rulings(void **state)
+{
+	static const uint8_t ack[] = {2, SEQ_DECISIONS, 1, SEQ_OPEN, 2, 9};
+
+	(void) state;
+	assert_int_equal(WITH(ack, 3, SEQ_OPEN), ND_OK);
+	assert_int_equal(WITH(ack, 3, SEQ_ABORT_SILENT + 1), ND_INVALID);
+	assert_int_equal(WITH(ack, 4, 0), ND_INVALID);	/* the group */
+	assert_int_equal(WITH(ack, 5, 0), ND_INVALID);	/* the decision */
+	shorter_is_refused(ack, sizeof(ack));
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -224,6 +236,7 @@ int main(void)
 		cmocka_unit_test(abort_and_ack),
 		cmocka_unit_test(request_and_epoch),
 		cmocka_unit_test(without_memory),
+		cmocka_unit_test(malformed_rulings),
 	};
 
 	nomem_install();

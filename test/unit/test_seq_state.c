@@ -710,6 +710,68 @@ static void outcome_behind_its_marker(void **state)
 	sequencer_destroy(s);
 }
 
+static void encode_relayed_commit(NdBuf *out)
+{
+	nd_buf_init(out);
+	seq_encode_decisions(out, 1);
+	seq_encode_ruling(out, &(SeqRuling) {.decided = SEQ_COMMIT, .txn = ID(1), .n_groups = 2, .groups = {1, 2}});
+}
+
+static void apply_relayed_commit(void *arg)
+{
+	const NdBuf *entry = arg;
+	Sequencer  *s;
+	NdStatus	status;
+
+	if (sequencer_create(&s) != ND_OK)
+		return;
+	status = sequencer_apply(s, 1, entry->data, entry->len);
+	assert_int_equal(status, nomem_failed() ? ND_NOMEM : ND_OK);
+	if (status == ND_NOMEM)
+	{
+		assert_null(sequencer_find(s, ID(1)));
+		assert_int_equal(sequencer_apply(s, 1, entry->data, entry->len), ND_OK);
+	}
+	assert_int_equal(sequencer_position(s), 1);
+	assert_int_equal(sequencer_find(s, ID(1))->decided, SEQ_COMMIT);
+	sequencer_destroy(s);
+}
+
+static void relayed_decision_without_memory(void **state)
+{
+	NdBuf		entry;
+
+	(void) state;
+	encode_relayed_commit(&entry);
+	assert_true(nomem_each(apply_relayed_commit, &entry, 1) > 2);
+	nd_buf_free(&entry);
+}
+
+/* A relayed transaction has no votes and is always decided. */
+static void impossible_relayed_transaction_is_not_restored(void **state)
+{
+	(void) state;
+	for (int has_vote = 0; has_vote <= 1; has_vote++)
+	{
+		Sequencer  *s = create();
+		Sequencer  *restored;
+		SeqTxn	   *t;
+		NdBuf		buf;
+
+		encode_relayed_commit(&buf);
+		assert_int_equal(sequencer_apply(s, 1, buf.data, buf.len), ND_OK);
+		t = (SeqTxn *) sequencer_find(s, ID(1));
+		if (has_vote)
+			t->parts[0].vote = SEQ_VOTE_YES;
+		else
+			t->decided = SEQ_OPEN;
+		bytes_of(s, &buf);
+		assert_int_equal(sequencer_restore(buf.data, buf.len, &restored), ND_DAMAGED);
+		nd_buf_free(&buf);
+		sequencer_destroy(s);
+	}
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -726,6 +788,8 @@ int main(void)
 		cmocka_unit_test(inbox_without_memory),
 		cmocka_unit_test(duties),
 		cmocka_unit_test(outcome_behind_its_marker),
+		cmocka_unit_test(relayed_decision_without_memory),
+		cmocka_unit_test(impossible_relayed_transaction_is_not_restored),
 	};
 
 	nomem_install();

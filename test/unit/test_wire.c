@@ -933,6 +933,33 @@ static void test_locks(void **state)
 	nd_buf_free(&buf);
 }
 
+static void test_meta_format_6_needs_one_of_its_fields(void **state)
+{
+	WireMeta	m = {.highest_node = 7, .n_data_groups = 3, .formats = {{4, 3, 5, 1, 1, 3, 1, 1, 1}}, .tls_required = true};
+	NdBuf		buf;
+
+	(void) state;
+	nd_buf_init(&buf);
+	assert_int_equal(wire_encode_meta(&m, &buf), ND_OK);
+	assert_int_equal(wire_decode_meta(buf.data, buf.len, &m), ND_OK);
+	assert_true(m.tls_required);
+	buf.data[buf.len - 2] = 0;	/* tls_required */
+	assert_int_equal(wire_decode_meta(buf.data, buf.len, &m), ND_INVALID);
+	nd_buf_free(&buf);
+}
+
+static void test_long_trait_is_truncated(void **state)
+{
+	char		traits[WIRE_TRAIT_MAX + 8];
+	WireTrait	trait;
+
+	(void) state;
+	snprintf(traits, sizeof(traits), "a\t%0*d\n", WIRE_TRAIT_MAX, 0);
+	assert_false(wire_traits_valid(traits));
+	assert_true(wire_trait_find(traits, "a", &trait));
+	assert_int_equal(strlen(trait.value), WIRE_TRAIT_MAX - 1);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -958,6 +985,8 @@ int main(void)
 		cmocka_unit_test(test_traits),
 		cmocka_unit_test(test_growth),
 		cmocka_unit_test(test_token_hash),
+		cmocka_unit_test(test_meta_format_6_needs_one_of_its_fields),
+		cmocka_unit_test(test_long_trait_is_truncated),
 	};
 
 	nomem_install();
