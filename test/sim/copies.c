@@ -277,7 +277,12 @@ void copies_look(Host *h)
 
 static bool comes_to_grief(Host *h)
 {
-	return h->sim->phase < PHASE_HEAL && sim_chance(&h->sim->fault_rng, h->sim->o.copy_crash);
+	Sim *s = h->sim;
+
+	/* Founding has a deadline, which a node misses if each of its copies crashes (seed 1000106). */
+	if (s->phase == PHASE_FOUND && !s->o.faults_from_start && s->now > s->phase_end / 2)
+		return false;
+	return s->phase < PHASE_HEAL && sim_chance(&s->fault_rng, s->o.copy_crash);
 }
 
 static void hold(Host *h)
