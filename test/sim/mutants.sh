@@ -6,9 +6,11 @@
 # quick     only the mutants of QUICK, which fall within a few seeds; what `make test` runs
 # --write   put the table into test/sim/README.md, between its two marks; without names or quick only
 #
-# As many at a time as there are cores. A crash or a run without end counts as caught: the bug was seen. Mutants that the simulator cannot meet, or too
+# As many at a time as there are cores. A crash counts as caught, because the bug was seen. Mutants that the simulator cannot meet, or too
 # seldom, are ELSEWHERE: NAME=program [arguments] below build/mut/test, which must fail with the bug and pass without.
-# Last line: "N passed, M failed"; exit 1 when a mutant survives.
+# Each run may use SECONDS_EACH seconds of CPU time, so the machine's load does not change the result. A test that reaches the limit only with the bug
+# has caught it. A simulation that reaches the limit is undecided, because it may just need more time for its seeds.
+# Last line: "N passed, M failed"; exit 1 when a mutant survives or is undecided.
 set -u
 cd "$(dirname "$0")/../.."
 SIM=${SIM:-build/mut/sim}
@@ -26,6 +28,7 @@ QUICK="PROGRESS_SICK_NODE_LEADS DETOUR_NEVER_TAKEN NODE_CALL_RUNS_AGAIN LOCKS_RE
 declare -A ELSEWHERE=(
 	[LOCKS_GRANT_DURING_RECOVERY]="unit/test_locks"
 	[LOCKS_DEADLOCK_ONE_ROUND]="unit/test_locks_deadlock"
+	[LOCKS_DEADLOCK_STALE_EDGES]="unit/test_locks_deadlock"
 	[FLOW_WAITS_FOR_SLOWEST]="unit/test_flow"
 	[FLOW_WAITS_FOR_STUCK]="unit/test_flow"
 	[FLOW_KEEPS_BACKLOG]="unit/test_flow"
@@ -131,17 +134,29 @@ declare -A ELSEWHERE=(
 
 # ---- one mutant: called by this script itself ----
 
+LIMIT_CODE=$((128 + $(kill -l XCPU)))
+LIMIT_TEXT="reached the limit of $SECONDS_EACH CPU seconds"
+
+limited() {
+	(ulimit -S -c 0 -t "$SECONDS_EACH"; exec "$@")
+}
+
 if [ "${1:-}" = --one ]; then
 	name=$2
 	if [ -n "${ELSEWHERE[$name]:-}" ]; then
 		read -r -a command <<< "$TESTS/${ELSEWHERE[$name]}"
-		if ! timeout "$SECONDS_EACH" "${command[@]}" > /dev/null 2>&1; then
-			echo "$name | - | fails without the bug: ${ELSEWHERE[$name]}"
-		elif MUTANT=$name timeout "$SECONDS_EACH" "${command[@]}" > /dev/null 2>&1; then
-			echo "$name | - | **survives** ${ELSEWHERE[$name]}"
-		else
-			echo "$name | test | ${ELSEWHERE[$name]##*/}"
-		fi
+		limited "${command[@]}" > /dev/null 2>&1
+		case $? in
+			0) ;;
+			"$LIMIT_CODE") echo "$name | - | $LIMIT_TEXT without the bug: ${ELSEWHERE[$name]}"; exit ;;
+			*) echo "$name | - | fails without the bug: ${ELSEWHERE[$name]}"; exit ;;
+		esac
+		MUTANT=$name limited "${command[@]}" > /dev/null 2>&1
+		case $? in
+			0) echo "$name | - | **survives** ${ELSEWHERE[$name]}" ;;
+			"$LIMIT_CODE") echo "$name | test | ${ELSEWHERE[$name]##*/} $LIMIT_TEXT" ;;
+			*) echo "$name | test | ${ELSEWHERE[$name]##*/}" ;;
+		esac
 		exit
 	fi
 	[ "${name#LOCKS_}" = "$name" ] || SEEDS=$LOCK_SEEDS
@@ -151,12 +166,14 @@ if [ "${1:-}" = --one ]; then
 	[[ $ON_HEALING != *" $name "* && $name != PLACEMENT_* ]] || SEEDS=$HEALING_SEEDS
 	runs=(--seeds "$SEEDS")
 	[[ $name != SURVEY_* ]] || runs=(--assembly)
-	output=$(timeout "$SECONDS_EACH" "$SIM" --mutant "$name" "${runs[@]}" 2>&1)
+	output=$(limited "$SIM" --mutant "$name" "${runs[@]}" 2>&1)
 	code=$?
 	caught=$(printf '%s\n' "$output" | sed -n 's/^caught by \(.*\) after \([0-9]*\) seeds$/\2 | \1/p')
 	if [ -n "$caught" ]; then
 		echo "$name | $caught"
-	elif [ $code -gt 1 ] && [ $code -ne 124 ]; then
+	elif [ $code -eq "$LIMIT_CODE" ]; then
+		echo "$name | - | **undecided**: $LIMIT_TEXT in seeds $SEEDS"
+	elif [ $code -gt 1 ]; then
 		echo "$name | ? | crash"
 	else
 		echo "$name | - | **survives** seeds $SEEDS"
