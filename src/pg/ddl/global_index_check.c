@@ -84,7 +84,9 @@ static void validate_key(const GlobalKey *key, Snapshot snapshot)
 {
 	Relation table = table_open(key->table, AccessShareLock);
 	Validation v = {index_open(key->index, AccessShareLock), NULL, CreateExecutorState()};
-	Rights caller = rights_of_role(table->rd_rel->relowner, NULL);
+	/* The versions with the MAINTAIN privilege build indexes with a restricted search_path. */
+	Rights caller =
+		rights_of_role(table->rd_rel->relowner, ACL_MAINTAIN != 0 ? RIGHTS_OWN_PATH : NULL);
 
 	pgstat_progress_start_command(PROGRESS_COMMAND_CREATE_INDEX, key->table);
 	pgstat_progress_update_param(PROGRESS_CREATEIDX_PHASE, PROGRESS_CREATEIDX_PHASE_VALIDATE_SORT);
