@@ -386,6 +386,7 @@ def a_row_that_changes_shards_fires_its_update_triggers(c):
             CREATE TABLE audit (what text);
             CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit
                 VALUES ((TG_NAME, TG_OP, TG_TABLE_NAME, OLD, NEW)); RETURN NULL; END'""") as p:
+        p.run(f"CREATE TRIGGER derived AFTER UPDATE OF twice ON item {each % ''}")
         for table in "item", "firm":
             p.run(f"""INSERT INTO {table} SELECT g, g, 1 FROM generate_series(1, 12) g;
                 CREATE TRIGGER every AFTER INSERT OR UPDATE OR DELETE ON {table} {each % ""};
@@ -402,6 +403,12 @@ def a_row_that_changes_shards_fires_its_update_triggers(c):
                 p.run(sql, "DELETE FROM audit RETURNING *")
             p.run(f"UPDATE {table} SET t = id")
             fails("0A000", p.sharded.execute, merge + " WHEN MATCHED THEN DELETE")
+        p.run("SELECT event_object_table, trigger_name FROM information_schema.triggers"
+              " WHERE trigger_schema = 'moving'",
+              """ALTER TABLE firm DISABLE TRIGGER USER; CREATE TRIGGER whole AFTER UPDATE ON firm
+                 REFERENCING NEW TABLE changed EXECUTE FUNCTION note()""",
+              merge.replace("t + 1", "t"))
+        fails("0A000", p.sharded.execute, merge)
 
 
 @test

@@ -1,8 +1,9 @@
 /*
  * listing.c: chooses the view of the catalogs that a query gets (catalog_view.h).
  *
- * A *listing* is a query with a condition on pg_class.relkind or pg_constraint.connamespace, as in
- * pg_tables and information_schema. It sees plain tables. Scripts also look for shards, so:
+ * A *listing* is a query with a condition on pg_class.relkind, pg_constraint.connamespace or
+ * pg_trigger.tgisinternal, as in pg_tables and information_schema. It sees plain tables. Scripts
+ * also look for shards, so:
  *
  * 1. nodedb itself, and queries that are about storage or name a shard, see the real catalogs.
  * 2. A listing that can only return partitions or their parents sees the shards of top-level tables.
@@ -25,6 +26,7 @@
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_partitioned_table.h"
+#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -75,6 +77,8 @@ static void note_column(const Var *var, const Survey *survey)
 	}
 	if (catalog == RelationRelationId)
 		survey->found->is_listing |= tested == Anum_pg_class_relkind;
+	if (catalog == TriggerRelationId)
+		survey->found->is_listing |= tested == Anum_pg_trigger_tgisinternal;
 	if (catalog != ConstraintRelationId)
 		return;
 	survey->found->reads_constraints = true;

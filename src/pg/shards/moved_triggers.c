@@ -44,8 +44,10 @@ static Datum queue_event(ExprState *state, ExprContext *context, bool *is_null)
 {
 	MovedTrigger *moved = (MovedTrigger *) state;
 	EState *estate = moved->modify->ps.state;
-	ResultRelInfo root = *moved->modify->rootResultRelInfo;
-	RelationData table = *root.ri_RelationDesc;
+	/* PostgreSQL 15 finds the updated generated columns by this address, so a copy would not do. */
+	ResultRelInfo *root = moved->modify->rootResultRelInfo;
+	const ResultRelInfo saved = *root;
+	RelationData table = *root->ri_RelationDesc;
 	TriggerDesc triggers = {.triggers = moved->triggers,
 							.numtriggers = lengthof(moved->triggers),
 							.trig_update_after_row = true};
@@ -59,11 +61,14 @@ static Datum queue_event(ExprState *state, ExprContext *context, bool *is_null)
 	old_row = ExecGetTriggerOldSlot(estate, move.source)->tts_tid;
 	memcpy(&moved->disguise.table, table.rd_rel, CLASS_TUPLE_SIZE);
 	table.rd_rel = &moved->disguise.table;
-	root.ri_RelationDesc = &table;
-	root.ri_TrigDesc = &triggers;
-	root.ri_TrigWhenExprs = moved->conditions;
-	ExecARUpdateTriggers(estate, &root, move.source, move.destination, &old_row, NULL, move.new_row,
+	root->ri_RelationDesc = &table;
+	root->ri_TrigDesc = &triggers;
+	root->ri_TrigWhenExprs = moved->conditions;
+	ExecARUpdateTriggers(estate, root, move.source, move.destination, &old_row, NULL, move.new_row,
 						 NIL, NULL, true);
+	root->ri_RelationDesc = saved.ri_RelationDesc;
+	root->ri_TrigDesc = saved.ri_TrigDesc;
+	root->ri_TrigWhenExprs = saved.ri_TrigWhenExprs;
 	return BoolGetDatum(false);
 }
 

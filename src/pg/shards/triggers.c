@@ -153,20 +153,43 @@ typedef struct MoveGuard
 	Relation shard;
 } MoveGuard;
 
-static const char *find_affected_trigger(const TriggerDesc *triggers)
+static bool is_enabled(const Trigger *trigger)
 {
 	char silent = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA
 					  ? TRIGGER_FIRES_ON_ORIGIN
 					  : TRIGGER_FIRES_ON_REPLICA;
 
+	return trigger->tgenabled != TRIGGER_DISABLED && trigger->tgenabled != silent;
+}
+
+static const char *find_affected_trigger(const TriggerDesc *triggers)
+{
 	for (int i = 0; triggers != NULL && i < triggers->numtriggers; i++)
 	{
 		const Trigger *trigger = &triggers->triggers[i];
 
-		if (trigger->tgisclone && !trigger->tgisinternal &&
-			trigger->tgenabled != TRIGGER_DISABLED && trigger->tgenabled != silent &&
+		if (trigger->tgisclone && !trigger->tgisinternal && is_enabled(trigger) &&
 			((TRIGGER_FOR_AFTER(trigger->tgtype) && TRIGGER_FOR_UPDATE(trigger->tgtype)) ||
 			 (trigger->tgtype & EVENTS_OF_MOVE) != 0))
+			return trigger->tgname;
+	}
+	return NULL;
+}
+
+/* MERGE puts a moved row into the transition tables of DELETE and INSERT, not those of UPDATE. */
+static const char *find_transition_trigger(const ModifyTableState *modify)
+{
+	const TriggerDesc *triggers = modify->rootResultRelInfo->ri_TrigDesc;
+	int actions = modify->mt_merge_subcommands;
+	int events = TRIGGER_TYPE_UPDATE | ((actions & MERGE_INSERT) != 0 ? TRIGGER_TYPE_INSERT : 0) |
+				 ((actions & MERGE_DELETE) != 0 ? TRIGGER_TYPE_DELETE : 0);
+
+	for (int i = 0; actions != 0 && triggers != NULL && i < triggers->numtriggers; i++)
+	{
+		const Trigger *trigger = &triggers->triggers[i];
+
+		if ((trigger->tgoldtable != NULL || trigger->tgnewtable != NULL) &&
+			(trigger->tgtype & events) != 0 && is_enabled(trigger))
 			return trigger->tgname;
 	}
 	return NULL;
@@ -211,8 +234,11 @@ static RowMove predict_move(const MoveGuard *guard, TupleTableSlot *row)
 
 static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 {
+	const char *trigger = find_transition_trigger(guard->modify);
+
 	/* Other statements can also have real deletions and insertions. */
-	if ((guard->modify->mt_merge_subcommands & (MERGE_INSERT | MERGE_DELETE)) == 0 &&
+	if (trigger == NULL &&
+		(guard->modify->mt_merge_subcommands & (MERGE_INSERT | MERGE_DELETE)) == 0 &&
 		RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table)
 	{
 		RowMove move = predict_move(guard, row);
@@ -222,12 +248,14 @@ static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 		moved_triggers_expect(guard->modify, move);
 		return;
 	}
-	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
-						   get_rel_name(table)),
-					errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.",
-							  find_affected_trigger(guard->result->ri_TrigDesc)),
-					errhint("To accept that, set nodedb.shard_triggers to on.")));
+	if (trigger == NULL)
+		trigger = find_affected_trigger(guard->result->ri_TrigDesc);
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
+					get_rel_name(table)),
+			 errdetail("Trigger \"%s\" treats the update as a DELETE and an INSERT.", trigger),
+			 errhint("To accept that, set nodedb.shard_triggers to on.")));
 }
 
 static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
@@ -268,7 +296,8 @@ void shard_triggers_guard_moves(PlanState *state)
 		ResultRelInfo *result = &modify->resultRelInfo[i];
 		MoveGuard *guard;
 
-		if (find_affected_trigger(result->ri_TrigDesc) == NULL ||
+		if ((find_affected_trigger(result->ri_TrigDesc) == NULL &&
+			 find_transition_trigger(modify) == NULL) ||
 			result == modify->rootResultRelInfo)
 			continue;
 		guard = MemoryContextAlloc(state->state->es_query_cxt, sizeof(MoveGuard));
