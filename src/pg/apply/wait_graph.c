@@ -243,7 +243,7 @@ static bool serves_a_visit(const Collection *c, int pid)
 	return is_applier(pid) || is_queue_worker(c, pid);
 }
 
-/* The applier lends such a process the lock, whoever is ahead of it in the queue (lending.h). */
+/* The applier lends such a process the lock even if others are ahead of it (lending.h). */
 static bool passes_queue(const Collection *c, const LockInstanceData *waiter)
 {
 	NdNodeId node = nodedb_shared->self;
