@@ -259,6 +259,21 @@ def a_lost_lock_fails_the_transaction(c):
 
 
 @test
+def a_lost_lock_cannot_hide_a_child_in_another_group(c):
+    """The other transaction only locks the parent, so heap has no conflict to report later."""
+    need_planted_bugs(c)
+    for work in ("DELETE FROM t",
+                 "SELECT FROM t FOR UPDATE; TABLE child; INSERT INTO child VALUES (NULL)"):
+        create(c, TABLE % 1)
+        c.execute(1, "CREATE TABLE child (t int REFERENCES t ON DELETE CASCADE)")
+        with Session(c, coordinator(c)) as session, Session(c, c.leader(GROUP)) as other:
+            session.execute("BEGIN; " + work)
+            other.execute("SET nodedb.debug_skip_locks = 100; SET lock_timeout = '1s'")
+            ends = [outcome(other, "INSERT INTO child VALUES (1)"), outcome(session, "COMMIT")]
+            equal(ends.count([]), 1, f"commits in {ends} after {work}")
+
+
+@test
 def planted_bugs_are_detected(c):
     def is_detected(check, *arguments):
         try:

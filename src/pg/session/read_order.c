@@ -21,6 +21,7 @@
 #include "read_internal.h"
 
 #include "capture/writeset.h"
+#include "scale/remote/write_queue.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
@@ -55,6 +56,7 @@ static uint64 noticed_moves; /* replicas_change_count() */
 static LocalTransactionId current_lxid;
 static TimestampTz current_message;
 static uint64 current_write_bytes;
+static uint64 current_confirmed_count;
 static NdNodeId changed_node; /* in the transaction current_lxid; 0: none */
 
 void read_order_session_starts(void)
@@ -89,9 +91,11 @@ static void notice_events(void)
 		current_message = GetCurrentStatementStartTimestamp();
 		last.message = ++event_count;
 	}
-	if (current_write_bytes != writeset_body_len())
+	if (current_write_bytes != writeset_body_len() ||
+		current_confirmed_count != write_queue_confirmed_count())
 	{
 		current_write_bytes = writeset_body_len();
+		current_confirmed_count = write_queue_confirmed_count();
 		last.change = ++event_count;
 	}
 	notice_moves();

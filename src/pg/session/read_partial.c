@@ -33,6 +33,7 @@
 #include "scale/remote/read_spread.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/view.h"
+#include "scale/remote/write_queue.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
@@ -324,6 +325,17 @@ static bool names_system_column(const PlannedStmt *plan)
 	return false;
 }
 
+static void send_queued_changes(Bitmapset *some, bool may_read_all)
+{
+	const ReadGroups groups = {.some = some};
+	int group;
+
+	if (!may_read_all && bms_get_singleton_member(some, &group) && !read_fences(&groups))
+		write_queue_before_snapshot((NdGroupId) group);
+	else if (may_read_all || !bms_is_empty(some))
+		write_queue_before_snapshot(0);
+}
+
 void read_partial_before_query(QueryDesc *query, bool must_read)
 {
 	ReadView *view = read_view_of(query->snapshot);
@@ -357,6 +369,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 		if (bms_is_empty(groups) && !must_read &&
 			(is_shared || query->plannedstmt->resultRelations == NIL))
 			return;
+		send_queued_changes(groups, is_shared || must_read);
 		node = is_shared || must_read ? node_of(groups) : node_of_query(query, groups);
 		/* Its caller may use the snapshot again, without meaning this view. */
 		if (IsolationUsesXactSnapshot())

@@ -69,6 +69,7 @@ static struct
 } cluster_lock;
 
 static uint32 provisional_count; /* in this transaction */
+static uint64 confirmed_count;	 /* of runs */
 static int depth;				 /* of the running statements */
 static MemoryContext scratch;	 /* for one change */
 
@@ -183,7 +184,13 @@ void write_queue_confirm(StringInfo reply, NdGroupId group)
 		redo_record_run(group, run->relid, &run->request, run->rows, versions, run->version_count);
 		remote_count_rows(run->version_count);
 		drop_run(run);
+		confirmed_count++;
 	}
+}
+
+uint64 write_queue_confirmed_count(void)
+{
+	return confirmed_count;
 }
 
 List *write_queue_rows(NdGroupId group)
@@ -201,6 +208,19 @@ void write_queue_send_all(void)
 {
 	while (queue.runs != NIL)
 		remote_send_queue(((Run *) linitial(queue.runs))->group);
+}
+
+void write_queue_before_snapshot(NdGroupId only_group)
+{
+	for (int i = 0; i < list_length(queue.runs);)
+	{
+		NdGroupId group = ((const Run *) list_nth(queue.runs, i))->group;
+
+		if (group == only_group)
+			i++;
+		else
+			remote_send_queue(group);
+	}
 }
 
 void write_queue_before_request(void)

@@ -16,6 +16,8 @@
  * 5. A row that may need TOAST is sent before any later command's request, because heap stores
  *    such values under the branch's own command ID.
  * 6. The queue is sent when it reaches a quarter of work_mem.
+ * 7. Heap has locked the queued rows before a later query gets its snapshot. Until then, nothing
+ *    notices a commit that lacks its cluster lock and only locks such a row, as a new child does.
  */
 #ifndef NODEDB_REMOTE_WRITE_QUEUE_H
 #define NODEDB_REMOTE_WRITE_QUEUE_H
@@ -48,6 +50,10 @@ extern void write_queue_confirm(StringInfo reply, NdGroupId group);
 /* The versions that the group's changes name, for a failover. */
 extern List *write_queue_rows(NdGroupId group);
 extern void write_queue_send_all(void);
+/* Invariant 7. A branch keeps it by itself for a query that reads only its group; otherwise pass 0. */
+extern void write_queue_before_snapshot(NdGroupId only_group);
+/* This grows whenever a branch confirms changes. */
+extern uint64 write_queue_confirmed_count(void);
 /* Call this before any request. It keeps invariants 3 and 5. */
 extern void write_queue_before_request(void);
 
