@@ -21,6 +21,7 @@
 #include "read_internal.h"
 
 #include "capture/writeset.h"
+#include "scale/remote/remote.h"
 #include "scale/remote/write_queue.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
@@ -121,10 +122,11 @@ void read_order_note_change(NdNodeId node)
 	has_read_remotely |= node != nodedb_shared->self;
 }
 
+/* changed_node is noted when a statement starts, but its changes can end up on another replica. */
 bool read_order_changed_elsewhere(NdNodeId node)
 {
 	notice_events();
-	return changed_node != 0 && changed_node != node;
+	return changed_node != 0 && (changed_node != node || remote_has_left_place());
 }
 
 void read_order_note_lock(void)

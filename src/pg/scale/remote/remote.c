@@ -121,6 +121,7 @@ static struct
 	List *shared;
 	List *abandoned;	/* the nodes that it has stopped waiting for */
 	NdNodeId last_node; /* that has served a request for a group */
+	bool has_left_place;
 	bool spreads_places;
 	bool shows_tids;
 	bool is_only_request;
@@ -720,6 +721,7 @@ static void leave_place(NdGroupId group, PlaceSearch *search)
 	Place *place = place_of(group);
 
 	note_refusal(search, place->branch);
+	current.has_left_place = true;
 	if (holds_nothing(place))
 	{
 		place->branch = NULL;
@@ -793,6 +795,11 @@ void remote_set_only_request(bool is_only)
 bool remote_has_place(NdGroupId group)
 {
 	return current.places != NULL && current.places[group].branch != NULL;
+}
+
+bool remote_has_left_place(void)
+{
+	return current.has_left_place;
 }
 
 void remote_require(NdGroupId group, uint64 index)

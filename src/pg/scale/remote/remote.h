@@ -40,6 +40,8 @@ extern void remote_show_tids(void);
 extern void remote_park_branches(void);
 /* Whether this transaction has read or changed the group through a branch. */
 extern bool remote_has_place(NdGroupId group);
+/* Whether a request of this transaction may have gone to another node than was planned. */
+extern bool remote_has_left_place(void);
 /*
  * Called when a node has had no free branch. It releases the locks that the statement does not need
  * yet, because the transactions that have the branches may be waiting for them.
