@@ -219,7 +219,8 @@ GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
--- Sharding such a table again must give the same shards, and its rows must fit in one transaction.
+-- Sharding such a table again must give the same shards. Only a command that names a shard may
+-- remove a table from this list.
 CREATE FUNCTION whole_tables(patterns text[])
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -230,8 +231,6 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
-   AND sum(s.relpages::bigint + coalesce(toast.relpages, 0)) * current_setting('block_size')::int
-	   <= pg_size_bytes(current_setting('nodedb.max_transaction_size')) / 4
    AND count(DISTINCT (s.reloptions, toast.reloptions)::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
@@ -271,17 +270,11 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_index x JOIN pg_class i ON i.oid = indexrelid
 			   WHERE indrelid = s.oid AND indisvalid AND (indisclustered OR NOT EXISTS (
 					SELECT FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhparent
-					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions)))
-	-- A truncated index name lacks the shard's number, so a restore could take it from another index.
-	OR EXISTS (SELECT FROM pg_index x JOIN pg_class i ON i.oid = indexrelid
-			   WHERE indrelid = s.oid AND CASE WHEN octet_length(i.relname) >= 60 AND NOT i.relname ^@ s.relname THEN EXISTS (
-					SELECT FROM pg_class o JOIN pg_index y ON y.indexrelid = o.oid
-					WHERE o.relnamespace = i.relnamespace AND octet_length(o.relname) >= 60
-						  AND o.relname ^@ left(i.relname, length(i.relname) * 2 / 5)
-						  AND o.relname ~ '_(idx|p?key|excl)[0-9]*$'
-						  AND NOT EXISTS (SELECT FROM pg_inherits h WHERE (h.inhrelid, h.inhparent)
-										  IN ((y.indrelid, t.oid), (i.oid, o.oid)))) END)
-	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND NOT indisvalid)) $$;
+					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions))
+					 -- As for a plain table, a dump leaves out an unfinished CREATE INDEX CONCURRENTLY.
+					 AND NOT EXISTS (SELECT FROM nodedb.index_builds b JOIN pg_namespace n ON nspname = b.schema
+									 WHERE (n.oid, b.name) = (i.relnamespace, i.relname)))
+	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indisready AND NOT indisvalid)) $$;
 COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
 GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
 

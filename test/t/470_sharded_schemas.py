@@ -23,6 +23,11 @@ TENANTS = (1, 3)  # in different groups
 HERE = "current_schema()::regnamespace"
 LAYOUT = ("SELECT pg_get_expr(relpartbound, oid), nodedb.table_group(oid) FROM pg_inherits"
           " JOIN pg_class ON oid = inhrelid WHERE inhparent = $1::regclass ORDER BY 1")
+DUMPED_AS_PARTITIONS = f"""
+    SELECT DISTINCT inhparent::regclass FROM pg_seclabel JOIN pg_inherits ON inhrelid = objoid
+        JOIN pg_depend ON objid = inhparent AND refobjid = {HERE}
+    WHERE nodedb.shard_parent_name(objoid) IS NOT NULL
+        AND inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{{}}'))"""
 LISTINGS = (
     "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()",
     "SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = current_schema()",
@@ -102,11 +107,13 @@ class Pair:
 
 
 @contextlib.contextmanager
-def schema(c, name, tables):
+def schema(c, name, tables, changes_shards=False):
     with c.connect(1) as sharded, c.connect(1, database=untidy.DATABASE) as plain:
         pair = Pair(sharded, plain)
         pair.run(f"CREATE SCHEMA {name}; SET search_path = {name}; {tables}")
         yield pair
+        if not changes_shards:
+            equal(sharded.execute(DUMPED_AS_PARTITIONS), [])
 
 
 def client(program, *arguments, text=None):
@@ -192,7 +199,7 @@ def a_dump_has_whole_tables(c):
 @test
 def a_dump_keeps_what_belongs_to_a_shard(c):
     whole = "SELECT count(*) FROM nodedb.whole_tables('{}') WHERE relation = 'item'::regclass"
-    with schema(c, "custom", SHOP) as p:
+    with schema(c, "custom", SHOP, changes_shards=True) as p:
         p.shard("item")
         equal(p.sharded.value(whole), "1")
         for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
@@ -210,6 +217,65 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
         equal(("v > 0" in dump.stdout, "names of its shards" in dump.stderr), (True, True))
         client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=dump.stdout)
         p.run("TABLE item")
+
+
+@test
+def commands_on_a_table_keep_its_dump_whole(c):
+    with schema(c, "whole", SHOP + "; ALTER TABLE firm ALTER name SET COMPRESSION lz4") as p:
+        p.shard("firm")
+        p.sharded.execute("SET allow_in_place_tablespaces = on")
+        p.sharded.execute("CREATE TABLESPACE fast LOCATION ''")
+        for sql in ("ALTER name SET COMPRESSION pglz", "SET TABLESPACE fast",
+                    "SET TABLESPACE pg_default"):
+            p.run("ALTER TABLE firm " + sql, "TABLE firm")
+            equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [], sql)
+        with c.connect(2) as reader, concurrent.futures.ThreadPoolExecutor() as pool:
+            reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
+            build = pool.submit(c.execute, 1, "CREATE INDEX CONCURRENTLY ON whole.firm (name)")
+            try:
+                poll("an index on a shard", lambda: p.sharded.execute(
+                    "SELECT 1 FROM pg_index WHERE indrelid IN ('firm_0'::regclass,"
+                    " 'firm_1'::regclass) AND indisvalid AND NOT indisprimary"))
+                equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [])
+            finally:
+                reader.execute("COMMIT")
+            build.result()
+
+
+@test
+def a_large_table_is_dumped_whole_or_not_at_all(c):
+    def dump(gigabytes, options=""):
+        c.execute(1, "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relpages = %d"
+                     " WHERE oid = 'large.firm_0'::regclass" % (gigabytes << 17))
+        return subprocess.run([BIN + "/pg_dump", "-tlarge.firm", c.dsn(1) + options], text=True,
+                              capture_output=True)
+
+    with schema(c, "large", SHOP + "; ALTER TABLE firm SET (autovacuum_enabled = off)") as p:
+        p.shard("firm")
+        equal("COPY large.firm (" in dump(200).stdout, True)
+        equal("too large to dump as one table" in dump(300).stderr, True)
+        equal(dump(300, " options=-cnodedb.show_shards=on").returncode, 0)
+    for setting, limit in (("", "1TB"), ("SET ROLE keeper", "4GB"),
+                           ("SET nodedb.max_transaction_size = '4GB'", "4GB")):
+        with c.connect(1) as restore:
+            restore.execute("SET check_function_bodies = off; SET row_security = off;" + setting)
+            equal(restore.value("SHOW nodedb.max_transaction_size"), limit, setting)
+
+
+@test
+def an_incompletely_restored_key_stops_writers(c):
+    with schema(c, "mixed", SHOP + "; DROP TABLE item") as p:
+        p.shard("firm")
+        sections = [client("pg_dump", "-nmixed", "--section", section, c.dsn(2) + options)
+                    for section, options in (("pre-data", " options=-cnodedb.show_shards=on"),
+                                             ("data", ""), ("post-data", ""))]
+        client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1),
+               text="DROP SCHEMA mixed CASCADE;" + "".join(sections))
+        for sql in ("INSERT INTO firm VALUES (3, 'again')", "UPDATE firm SET t = 3",
+                    "COPY firm FROM '/dev/null'"):
+            fails("55000", p.sharded.execute, sql)
+        p.run("TABLE firm", "ALTER TABLE firm DROP CONSTRAINT firm_pkey, ADD PRIMARY KEY (t)")
+        p.fail("23505", "INSERT INTO firm VALUES (3, 'again')")
 
 
 @test
@@ -268,7 +334,7 @@ def a_renamed_table_makes_room_for_another(c):
 @test
 def grants_on_shards_and_functions_keep_their_meaning(c):
     with schema(c, "direct", SHOP + "; GRANT USAGE ON SCHEMA direct TO PUBLIC;"
-                "ALTER TABLE item ENABLE ROW LEVEL SECURITY") as p:
+                "ALTER TABLE item ENABLE ROW LEVEL SECURITY", changes_shards=True) as p:
         p.shard("item")
         p.sharded.execute("ALTER TABLE item_0 DISABLE ROW LEVEL SECURITY;"  # as in release 0.6
                           "GRANT SELECT ON item_0 TO keeper; GRANT ALL ON item TO reader;"

@@ -31,6 +31,7 @@
 #include "placement.h"
 #include "scope.h"
 #include "session/session.h"
+#include "shard_tree.h"
 #include "state/applier/give_way.h"
 #include "state/member/databases.h"
 #include "state/replica/replicas.h"
@@ -325,7 +326,12 @@ static void lock_named(const RangeVar *name, LOCKMODE local_mode, bool (*is_allo
 
 	while ((relid = find_named(name)) != locked && OidIsValid(relid) && is_allowed(relid))
 	{
-		(void) exclude_writers(relid, local_mode, TABLE_LOCK_QUEUE);
+		List *tables = shard_tree_is_sharded(relid) ? find_inheritance_children(relid, NoLock)
+													: list_make1_oid(relid);
+		ListCell *cell;
+
+		foreach (cell, tables)
+			(void) exclude_writers(lfirst_oid(cell), local_mode, TABLE_LOCK_QUEUE);
 		locked = relid;
 	}
 }

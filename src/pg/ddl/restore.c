@@ -16,6 +16,7 @@
  * - DROP EXTENSION nodedb, DROP SCHEMA nodedb and CREATE SCHEMA nodedb, which appear in a cluster's
  *   dump with --clean, are skipped. So are the extension's comment and the schema's owner, unless a
  *   superuser restores the dump.
+ * - A table's rows arrive in one COPY, so the default limit on a transaction's size does not apply.
  *
  * This applies only to sessions that restore a dump. Any other session that sets the access method
  * to heap gets node-local tables, with a warning in case the line was copied from a dump.
@@ -41,6 +42,7 @@
 #include "access/xact.h"
 #include "access/relation.h"
 #include "hooks.h"
+#include "state/commit/transaction_limits.h"
 #include "state/member/adoption_state.h"
 #include "state/member/snapshot_names.h"
 #include "catalog/namespace.h"
@@ -369,6 +371,8 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 			return NULL;
 		if (IsA(stmt, VariableSetStmt))
 			adapted = (Node *) adapt_setting((VariableSetStmt *) stmt);
+		else
+			transaction_limits_lift_default();
 	}
 	if (IsA(adapted, VariableSetStmt))
 		adapted = (Node *) snapshot_names_resolve((VariableSetStmt *) adapted);

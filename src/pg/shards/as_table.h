@@ -54,5 +54,7 @@ extern void shard_constraints_add_exclusion(const UtilityCall *call, Oid relid,
 extern bool shard_constraints_attach_exclusion(Oid index, Oid shard_index);
 extern void shard_constraints_add_using_index(const UtilityCall *call, Oid relid,
 											  const AlterTableCmd *cmd);
+/* Raise an error if a restore has left a key of the table without its parts. Needs no lock. */
+extern void shard_constraints_require_complete(Oid relid);
 
 #endif

@@ -42,6 +42,8 @@ extern void shard_dump_adapt_query(Query *query, bool database_has_shards);
 /* Returns NULL unless the relation is a merged table of this dump, or one of its shards. */
 extern const ViewedRelation *shard_dump_find(Oid relid);
 extern void shard_dump_check_locked(const LockStmt *stmt);
+/* Refuse to give pg_dump the rows of a sharded table if they could not be restored. */
+extern void shard_dump_check_size(Oid relid);
 
 /* Shard a table as its label says. Returns false for any other label. */
 extern bool shard_dump_restore_label(const SecLabelStmt *stmt);

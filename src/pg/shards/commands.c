@@ -20,6 +20,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "commands/defrem.h"
 #include "commands/policy.h"
 #include "commands/tablecmds.h"
 #include "nodes/makefuncs.h"
@@ -176,7 +177,9 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			shard_commands_free_name(stmt->relation, ((Constraint *) cmd->def)->conname);
 		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
-			(cmd->subtype == AT_ReplicaIdentity && stmt->relation->inh))
+			(stmt->relation->inh &&
+			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
+			  cmd->subtype == AT_SetTableSpace)))
 			for_shards = lappend(for_shards, cmd);
 		if (!is_replaced(cmd))
 			rest.cmds = lappend(rest.cmds, cmd);
@@ -224,11 +227,66 @@ static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt 
 	return true;
 }
 
+/* ---- names of indexes ---- */
+
+/*
+ * PostgreSQL names a shard's index after the shard. If it cuts off the shard's number, the name can
+ * be one that the application, or the rest of a dump, is going to use.
+ */
+static void rename_truncated_indexes(Oid shard, CommandId since)
+{
+	const char *shard_name = get_rel_name(shard);
+	Relation rel = table_open(shard, AccessShareLock);
+	List *indexes = RelationGetIndexList(rel);
+	ListCell *cell;
+
+	table_close(rel, NoLock);
+	foreach (cell, indexes)
+	{
+		HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
+		const char *name = get_rel_name(lfirst_oid(cell));
+		const char *whole = get_rel_name(shard_tree_parent(lfirst_oid(cell)));
+		char *label;
+
+		if (whole == NULL || strncmp(name, shard_name, strlen(shard_name)) == 0 ||
+			!TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)) ||
+			HeapTupleHeaderGetCmin(row->t_data) < since)
+			continue;
+		label = psprintf("%08x%s", (uint32) nd_checksum(whole, strlen(whole), 0),
+						 strrchr(shard_name, '_'));
+		RenameRelationInternal(
+			lfirst_oid(cell),
+			ChooseRelationName(whole, NULL, label, get_rel_namespace(shard), true), true, true);
+		CommandCounterIncrement();
+	}
+}
+
+/* Returns InvalidOid unless the command builds indexes on the shards of a table. */
+static Oid find_indexed_table(const Node *stmt)
+{
+	const RangeVar *table = IsA(stmt, IndexStmt) ? ((IndexStmt *) stmt)->relation : NULL;
+	Oid relid;
+	ListCell *cell;
+
+	foreach (cell, IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->cmds : NIL)
+	{
+		const AlterTableCmd *cmd = lfirst(cell);
+
+		if (cmd->subtype == AT_AddConstraint && ((Constraint *) cmd->def)->indexname == NULL)
+			table = ((AlterTableStmt *) stmt)->relation;
+	}
+	relid = table != NULL && table->inh ? RangeVarGetRelid(table, NoLock, true) : InvalidOid;
+	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
+}
+
 void shard_commands_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
 	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
+	Oid indexed = find_indexed_table(stmt);
+	CommandId first = GetCurrentCommandId(false);
+	ListCell *cell;
 
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
 		is_done = attach_index((AlterTableStmt *) stmt);
@@ -245,4 +303,6 @@ void shard_commands_utility(UtilityCall *call)
 		utility_next(call);
 	if (is_grant)
 		shard_privileges_follow_grant((GrantStmt *) stmt);
+	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, NoLock) : NIL)
+		rename_truncated_indexes(lfirst_oid(cell), first);
 }

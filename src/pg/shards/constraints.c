@@ -4,13 +4,20 @@
  * PostgreSQL adds the constraint to each shard, and so checks the definition and the rows. This file
  * adds the table's own constraint and attaches those of the shards. New shards then inherit it.
  *
- * Invariant: an exclusion constraint compares the distribution column for equality, so conflicting
- * rows are always in the same shard.
+ * Invariants:
+ * 1. An exclusion constraint compares the distribution column for equality, so conflicting rows are
+ *    always in the same shard.
+ * 2. Only a restore adds a key to the table and to its shards separately. Until it has done both,
+ *    nobody else can add rows.
  */
 #include "as_table.h"
 
+#include "catalog_view.h"
+#include "ddl/restore_local.h"
 #include "ddl/shard_errors.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
+#include "util/process_mode.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -327,4 +334,47 @@ void shard_constraints_add_using_index(const UtilityCall *call, Oid relid, const
 	foreach (cell, parts)
 		ConstraintSetParentConstraint(get_index_constraint(lfirst_oid(cell)), constraint,
 									  IndexGetRelation(lfirst_oid(cell), false));
+}
+
+/* ---- incomplete keys ---- */
+
+/* Returns the invalid index of a constraint, or InvalidOid. */
+static Oid find_incomplete_key(Oid relid)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
+	Oid found = InvalidOid;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_index *index = (Form_pg_index) GETSTRUCT(row);
+
+		if (!index->indisvalid && OidIsValid(get_index_constraint(index->indexrelid)))
+			found = index->indexrelid;
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
+void shard_constraints_require_complete(Oid relid)
+{
+	ListCell *cell;
+
+	if (get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE || apply_active ||
+		restore_is_running() || !OidIsValid(find_incomplete_key(relid)))
+		return;
+	foreach (cell, shard_tree_leaves(relid))
+	{
+		Oid table = lfirst_oid(cell);
+		Oid index = find_incomplete_key(table);
+
+		if (OidIsValid(index) && shard_dump_has_attached(table) && shard_tree_is_supported())
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("constraint \"%s\" of table \"%s\" is not completely restored",
+							get_rel_name(index), get_rel_name(table)),
+					 errdetail("Some of the table's shards would not enforce it."),
+					 errhint("If the restore has ended, drop the constraint and add it again.")));
+	}
 }

@@ -6,7 +6,7 @@
  *
  * Invariants:
  * 1. The merged tables are chosen once, under the dump's snapshot, when pg_dump lists the tables.
- * 2. A table that nodedb.whole_tables() leaves out is dumped as partitions, with a warning.
+ * 2. A table is dumped as partitions only if its shards have been changed or selected by name.
  * 3. A pattern selects or excludes a table with all its shards, unless it spells out a shard's name.
  */
 #include "catalog_view.h"
@@ -48,6 +48,8 @@
 #include "utils/varlena.h"
 
 #define LABEL_PREFIX "sharded by "
+/* A quarter of the largest transaction, because rows can be larger in the log than on disk. */
+#define WHOLE_TABLE_MAX_GB 256
 
 /* This lasts until the transaction ends. */
 static struct
@@ -276,15 +278,43 @@ void shard_dump_check_locked(const LockStmt *stmt)
 		if (get_rel_relispartition(relid))
 			resharded_check(relid, GetTransactionSnapshot());
 		if (shard_dump_find(relid) == NULL && shard_tree_is_sharded(relid))
-			ereport(
-				WARNING,
-				(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
-						get_rel_name(relid)),
-				 errdetail("The table is too large to restore in one transaction, its index names "
-						   "are too long, or a shard has been changed or selected by name."),
-				 errhint("With pg_restore -t, also name the shards. To accept this, set "
-						 "nodedb.show_shards to on.")));
+			ereport(WARNING,
+					(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
+							get_rel_name(relid)),
+					 errdetail("A shard has been changed or selected by name."),
+					 errhint("With pg_restore -t, also name the shards. To accept this, set "
+							 "nodedb.show_shards to on.")));
 	}
+}
+
+static uint64 estimate_pages(Oid relid)
+{
+	FormData_pg_class table;
+	FormData_pg_class toast = {0};
+
+	if (!nodedb_pg_class(relid, &table))
+		return 0;
+	if (OidIsValid(table.reltoastrelid))
+		(void) nodedb_pg_class(table.reltoastrelid, &toast);
+	return (uint64) (BlockNumber) table.relpages + (BlockNumber) toast.relpages;
+}
+
+void shard_dump_check_size(Oid relid)
+{
+	uint64 pages = 0;
+	ListCell *cell;
+
+	if (!shard_dump_is_running())
+		return;
+	foreach (cell, find_inheritance_children(relid, NoLock))
+		pages += estimate_pages(lfirst_oid(cell));
+	if (pages * BLCKSZ > (uint64) WHOLE_TABLE_MAX_GB << 30)
+		ereport(ERROR,
+				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+				 errmsg("table \"%s\" is too large to dump as one table", get_rel_name(relid)),
+				 errdetail("It has more than %d GB, which one transaction would have to restore.",
+						   WHOLE_TABLE_MAX_GB),
+				 errhint("To dump its shards, set PGOPTIONS=-cnodedb.show_shards=on.")));
 }
 
 /* ---- restoring ---- */

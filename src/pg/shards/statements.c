@@ -38,9 +38,12 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 	foreach (cell, query->rtable)
 	{
 		RangeTblEntry *table = lfirst(cell);
-		bool is_insert_target = query->commandType == CMD_INSERT &&
-								foreach_current_index(cell) + 1 == query->resultRelation;
+		bool is_target = foreach_current_index(cell) + 1 == query->resultRelation;
+		bool is_insert_target = is_target && query->commandType == CMD_INSERT;
 
+		if (is_target && table->relkind == RELKIND_PARTITIONED_TABLE &&
+			query->commandType != CMD_DELETE)
+			shard_constraints_require_complete(table->relid);
 		if (table->rtekind == RTE_SUBQUERY)
 			(void) adapt_tables((Node *) table->subquery, reads_catalog);
 		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId ||
@@ -146,6 +149,7 @@ static Node *select_copied_columns(const CopyStmt *copy)
 	SelectStmt *select = makeNode(SelectStmt);
 	ListCell *cell;
 
+	shard_dump_check_size(RelationGetRelid(rel));
 	foreach (cell, CopyGetAttnums(columns, rel, copy->attlist))
 	{
 		ColumnRef *column = makeNode(ColumnRef);
@@ -244,6 +248,8 @@ void shard_statements_utility(UtilityCall *call)
 		copy->relation = NULL;
 		copy->attlist = NIL;
 	}
+	if (IsA(copy, CopyStmt) && copy->is_from)
+		shard_constraints_require_complete(RangeVarGetRelid(copy->relation, NoLock, true));
 	if (IsA(stmt, LockStmt))
 	{
 		utility_next(call);

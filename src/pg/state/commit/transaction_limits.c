@@ -108,6 +108,15 @@ void assign_bulk_keys(int value, void *extra)
 	bulk_keys.given = *(int *) extra;
 }
 
+void transaction_limits_lift_default(void)
+{
+	const struct config_int *setting = (struct config_int *) setting_lookup(transaction_size.name);
+
+	if (setting->gen.source == PGC_S_DEFAULT && may_raise(&transaction_size))
+		(void) set_config_option(transaction_size.name, psprintf("%d", setting->max), PGC_USERSET,
+								 PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
+}
+
 /* ---- stored settings ---- */
 
 static bool resets_stored_setting(Node *stmt)
