@@ -229,6 +229,13 @@ def commands_on_a_table_keep_its_dump_whole(c):
                     "SET TABLESPACE pg_default"):
             p.run("ALTER TABLE firm " + sql, "TABLE firm")
             equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [], sql)
+        p.run("ALTER TABLE firm ADD code int DEFAULT 1",
+              "CREATE UNIQUE INDEX named ON ONLY firm (name, code)",
+              "COMMENT ON INDEX named IS 'x'")
+        p.fail("23505", "INSERT INTO firm SELECT 9, name FROM firm WHERE t = 1")
+        p.run("ALTER TABLE firm ALTER code TYPE bigint")
+        equal(c.execute(2, "SET search_path = whole;" + DUMPED_AS_PARTITIONS), [])
+        p.run("SELECT obj_description('named'::regclass)", "DROP INDEX named")
         with c.connect(2) as reader, concurrent.futures.ThreadPoolExecutor() as pool:
             reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
             build = pool.submit(c.execute, 1, "CREATE INDEX CONCURRENTLY ON whole.firm (name)")
@@ -240,6 +247,35 @@ def commands_on_a_table_keep_its_dump_whole(c):
             finally:
                 reader.execute("COMMIT")
             build.result()
+
+
+@test
+def set_tablespace_waits_for_writers_without_a_deadlock(c):
+    waiting = ("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+               " AND query_start < now() - interval '0.3 s'")
+    with schema(c, "space", SHOP) as p, concurrent.futures.ThreadPoolExecutor() as pool:
+        p.shard("firm")
+        for first, second in TENANTS, reversed(TENANTS):
+            p.sharded.execute(f"BEGIN; UPDATE firm SET name = name WHERE t = {first}")
+            move = pool.submit(c.execute, 2,
+                               "BEGIN; ALTER TABLE space.firm SET TABLESPACE pg_default; COMMIT")
+            poll("its wait", lambda: c.execute(2, waiting))
+            p.sharded.execute(f"UPDATE firm SET name = name WHERE t = {second}; COMMIT")
+            move.result()
+
+
+@test
+def indexes_with_long_names_are_built_in_parallel(c):
+    def build(table):
+        c.execute(1, f"CREATE INDEX ON parallel.{table} (t)")
+
+    tables = [letter * 58 for letter in "abc"]
+    with schema(c, "parallel", "") as p, concurrent.futures.ThreadPoolExecutor() as pool:
+        for table in tables:
+            p.run(f"CREATE TABLE {table} AS SELECT generate_series(1, 4) t")
+            p.shard(table)
+        for _ in range(4):
+            list(pool.map(build, tables))
 
 
 @test

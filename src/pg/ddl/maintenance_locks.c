@@ -318,6 +318,20 @@ static Oid exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
 	return table_locks_exclude_writers(table, local_mode, wait) ? table : InvalidOid;
 }
 
+/* Writers lock the table first, and then its shards in any order. */
+static void lock_sharded(Oid relid, LOCKMODE local_mode)
+{
+	ListCell *cell;
+
+	if (!databases_current_is_replicated() || !give_way_node_serves())
+		return;
+	if (IsTransactionBlock())
+		session_before_utility();
+	(void) table_locks_exclude_writers(relid, local_mode, TABLE_LOCK_QUEUE);
+	foreach (cell, find_inheritance_children(relid, NoLock))
+		(void) exclude_writers(lfirst_oid(cell), local_mode, TABLE_LOCK_QUEUE);
+}
+
 /* The name can mean another relation after the wait. */
 static void lock_named(const RangeVar *name, LOCKMODE local_mode, bool (*is_allowed)(Oid relid))
 {
@@ -326,12 +340,10 @@ static void lock_named(const RangeVar *name, LOCKMODE local_mode, bool (*is_allo
 
 	while ((relid = find_named(name)) != locked && OidIsValid(relid) && is_allowed(relid))
 	{
-		List *tables = shard_tree_is_sharded(relid) ? find_inheritance_children(relid, NoLock)
-													: list_make1_oid(relid);
-		ListCell *cell;
-
-		foreach (cell, tables)
-			(void) exclude_writers(lfirst_oid(cell), local_mode, TABLE_LOCK_QUEUE);
+		if (shard_tree_is_sharded(relid))
+			lock_sharded(relid, local_mode);
+		else
+			(void) exclude_writers(relid, local_mode, TABLE_LOCK_QUEUE);
 		locked = relid;
 	}
 }

@@ -39,6 +39,7 @@
 #include "utils/catcache.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
@@ -126,6 +127,23 @@ static void change_labels(Oid type)
 								  ((Form_pg_enum) GETSTRUCT(&labels->members[i]->tuple))->oid,
 								  false);
 	ReleaseSysCacheList(labels);
+}
+
+/*
+ * A build may rename the indexes that it creates (shards/commands.c). No value has their first names,
+ * and the keys would make concurrent builds abort each other.
+ */
+static bool names_new_index(Oid relid, const ObjectAccessPostAlter *change)
+{
+	Relation index;
+	bool is_new;
+
+	if (!change->is_internal || get_rel_relkind(relid) != RELKIND_INDEX)
+		return false;
+	index = RelationIdGetRelation(relid);
+	is_new = index->rd_createSubid != InvalidSubTransactionId;
+	RelationClose(index);
+	return is_new;
 }
 
 static void take_keys(ObjectAccessType access, const NameCatalog *catalog, Oid object, int column)
@@ -228,7 +246,8 @@ void named_objects_object_access(ObjectAccessType access, Oid classid, Oid objid
 		searched_lxid = InvalidLocalTransactionId;
 	if (access == OAT_POST_CREATE && subid == 0 && has_new_oid(catalog, objid))
 		value_tokens_check_new_object(catalog, objid);
-	if (ddl_is_running())
+	if (ddl_is_running() &&
+		!(access == OAT_POST_ALTER && classid == RelationRelationId && names_new_index(objid, arg)))
 		take_keys(access, catalog, objid, subid);
 	if (access == OAT_DROP && subid == 0 && cluster_runs_0_7() &&
 		needs_token(&(ObjectAddress){classid, objid}, ((ObjectAccessDrop *) arg)->dropflags))

@@ -11,6 +11,7 @@
 #include "arrays/enum_key.h"
 #include "catalog_view.h"
 #include "shard_tree.h"
+#include "shards.h"
 #include "state/member/conversion.h"
 
 #include "access/table.h"
@@ -20,6 +21,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "commands/comment.h"
 #include "commands/defrem.h"
 #include "commands/policy.h"
 #include "commands/tablecmds.h"
@@ -279,12 +281,46 @@ static Oid find_indexed_table(const Node *stmt)
 	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
 }
 
+/* ---- comments on indexes ---- */
+
+static Oid find_retyped_table(const Node *stmt)
+{
+	ListCell *cell;
+
+	foreach (cell, IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->cmds : NIL)
+		if (lfirst_node(AlterTableCmd, cell)->subtype == AT_AlterColumnType)
+			return RangeVarGetRelid(((AlterTableStmt *) stmt)->relation, NoLock, true);
+	return InvalidOid;
+}
+
+/* When PostgreSQL rebuilds an index, it may copy the comment to the shards, which then look altered. */
+static void remove_copied_comments(Oid relid)
+{
+	ListCell *index;
+	ListCell *part;
+
+	foreach (index, is_sharded(relid) ? ddl_shards_indexes(relid) : NIL)
+	{
+		const char *comment = GetComment(lfirst_oid(index), RelationRelationId, 0);
+
+		foreach (part, comment != NULL ? find_inheritance_children(lfirst_oid(index), NoLock) : NIL)
+		{
+			const char *copy = GetComment(lfirst_oid(part), RelationRelationId, 0);
+
+			if (copy != NULL && strcmp(copy, comment) == 0)
+				DeleteComments(lfirst_oid(part), RelationRelationId, 0);
+		}
+	}
+	CommandCounterIncrement();
+}
+
 void shard_commands_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
 	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 	Oid indexed = find_indexed_table(stmt);
+	Oid retyped = find_retyped_table(stmt);
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 
@@ -305,4 +341,6 @@ void shard_commands_utility(UtilityCall *call)
 		shard_privileges_follow_grant((GrantStmt *) stmt);
 	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, NoLock) : NIL)
 		rename_truncated_indexes(lfirst_oid(cell), first);
+	foreach (cell, OidIsValid(retyped) ? shard_tree_leaves(retyped) : NIL)
+		remove_copied_comments(lfirst_oid(cell));
 }

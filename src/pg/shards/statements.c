@@ -174,6 +174,8 @@ static List *altered_tables(const UtilityCall *call)
 
 	if (IsA(stmt, AlterTableStmt))
 		return list_make1(((AlterTableStmt *) stmt)->relation);
+	if (IsA(stmt, IndexStmt))
+		return list_make1(((IndexStmt *) stmt)->relation);
 	return IsA(stmt, TruncateStmt) ? ((TruncateStmt *) stmt)->relations : NIL;
 }
 
