@@ -84,6 +84,30 @@ def the_last_pass_on_another_node_delays_no_other_table(c):
 	nothing_is_left(c)
 
 
+@test
+def the_builder_starts_after_its_settings_are_committed(c):
+	def is_announcing():
+		waiting = c.execute(1, "SELECT backend_type = 'nodedb leases' AND pid IN (SELECT pid FROM pg_locks WHERE relation = 'nodedb.shard_builds'::regclass)"
+							   " FROM nodedb.stop_events JOIN pg_stat_activity USING (pid)")
+		if waiting and ("t",) not in waiting:
+			release(c, 1, "before-propose")
+		return ("t",) in waiting
+
+	make(c, "CREATE TABLE announced (id int PRIMARY KEY)", "INSERT INTO announced VALUES (1)")
+	with Session(c, 1) as session:
+		stop_applier(c, 1, "before-propose")
+		try:
+			session.start("SELECT nodedb.create_distributed_table('announced', 'id', 2)")
+			poll("the lease worker announces the work", is_announcing)
+			stop_applier(c, 1, "")
+			equal(local(c, 1, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb shard builder'"), "0")
+		finally:
+			stop_applier(c, 1, "")
+			poll("the command ends", lambda: release(c, 1, "before-propose") == 0 and not session.busy())
+		equal(session.end(), "ok")
+	nothing_is_left(c)
+
+
 # ---- transactions that strengthen their locks ----
 
 def sharding_commands(table):

@@ -197,6 +197,7 @@ typedef struct Mind
 	char		state[NAMEDATALEN]; /* as it has told */
 	bool		owner_is_gone;	/* the session's node is not connected */
 	bool		leftovers;
+	bool		announces;		/* this transaction has inserted the rows of `mine` */
 } Mind;
 
 static char *
@@ -265,7 +266,8 @@ mind_rows(void *arg)
 	if (m->mine.session[0] != '\0')
 		run("INSERT INTO nodedb.shard_builds (node_id, schema, table_name, column_name, shards, session, state) SELECT node_id, $3, $4, nullif($5, ''), $6, $2, 'waiting' FROM nodedb.nodes"
 			" WHERE NOT EXISTS (SELECT FROM nodedb.shard_builds WHERE node_id >= 0)", 6, types, values, SPI_OK_INSERT);
-	if (m->mine.session[0] != '\0' && SPI_processed > 0 && cluster_runs_0_7())
+	m->announces = m->mine.session[0] != '\0' && SPI_processed > 0;
+	if (m->announces && cluster_runs_0_7())
 		announce_session(m);
 	run("SELECT b.session, b.schema, b.table_name, coalesce(b.column_name, ''), b.shards, b.state, coalesce(n.connected, false),"
 		" coalesce((SELECT shards FROM nodedb.shard_builds WHERE node_id = 0), b.shards) FROM nodedb.shard_builds b"
@@ -418,6 +420,12 @@ ddl_start_shard_builder(void)
 	now = *shards_shared;
 	SpinLockRelease(&shards_shared->lock);
 	session_internal(mind_rows, &m);
+	/* A builder that started before the commit would not find the session's roles and settings. */
+	if (m.announces)
+	{
+		database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
+		return false;
+	}
 	if (m.job.session[0] == '\0' && m.mine.session[0] == '\0' && !m.leftovers && now.pid == 0)
 		return true;
 	mind_owner(&m);
