@@ -696,6 +696,7 @@ def temporary_objects_hold_no_node_up(c):
 		finally:
 			holder.close()
 			other.close()
+	equal([line for line in c.log(2).splitlines() if "node-local" in line and "pg_temp" in line], [], "only their session drops them")
 	same_schema(c)
 
 

@@ -266,12 +266,17 @@ static void list_permanent(DdlLocalConflicts *t)
 		{
 			bool isnull;
 			ObjectAddress object;
+			Oid schema;
 
 			/* The OID is the first column of each of these catalogs. */
 			ObjectAddressSet(object, catalogs[i],
 							 DatumGetObjectId(heap_getattr(
 								 tuple, 1, RelationGetDescr(scan->heap_rel), &isnull)));
-			if (object.objectId < FirstNormalObjectId || ddl_object_scope(&object) != DDL_NODE)
+			schema = DatumGetObjectId(heap_getattr(tuple, get_object_attnum_namespace(catalogs[i]),
+												   RelationGetDescr(scan->heap_rel), &isnull));
+			/* A terminated session drops its temporary objects itself, at any moment. */
+			if (object.objectId < FirstNormalObjectId || isAnyTempNamespace(schema) ||
+				ddl_object_scope(&object) != DDL_NODE)
 				continue;
 			add_permanent(t, &object);
 			if (catalogs[i] == RelationRelationId)

@@ -110,6 +110,8 @@ static void drop_object(const ObjectAddress *object)
 	char *description;
 	char *text;
 
+	/* A session on this node may be dropping the object too. */
+	AcquireDeletionLock(object, 0);
 	if (is_view(object))
 		drop_views_on(object);
 	description = getObjectDescription(object, true);
