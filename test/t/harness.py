@@ -258,6 +258,8 @@ def _run(function, cluster, is_last):
 	print("%s %s (%.1f s)" % ("not ok" if errors else "ok", function.__name__, time.monotonic() - began))
 	for error in errors:
 		traceback.print_exception(error, file=sys.stdout)
+	if errors and not is_last:		# later tests would push the cause out of the logs' ends
+		_show_logs(cluster)
 	sys.stdout.flush()
 	if len(errors) == 2 and isinstance(errors[0], TimeoutError):
 		raise RuntimeError("a server seems to crash in a loop, so the remaining tests count as failed without running")
