@@ -28,7 +28,7 @@ void lane_keeper_start(void)
 	struct rlimit files;
 	rlim_t wanted;
 
-	if (lane_mailbox[LANE_MAIL_RECEIVE] < 0 || getrlimit(RLIMIT_NOFILE, &files) != 0)
+	if (lane_request_sockets[LANE_PAIR_RECEIVE] < 0 || getrlimit(RLIMIT_NOFILE, &files) != 0)
 		return;
 	wanted = Min(files.rlim_max, files.rlim_cur + LANES_MAX);
 	if (wanted > files.rlim_cur &&
@@ -56,11 +56,11 @@ static void keep_socket(const LaneLabel *label, int fd)
 	ids[label->index] = label->id;
 }
 
-static void lend_sockets(const LaneLetter *letter, int reply_fd)
+static void lend_sockets(const LaneRequest *request, int reply_fd)
 {
-	for (uint32 i = 0; i < letter->loan_count; i++)
+	for (uint32 i = 0; i < request->loan_count; i++)
 	{
-		LaneLabel label = {ids[letter->loans[i]], letter->loans[i]};
+		LaneLabel label = {ids[request->loans[i]], request->loans[i]};
 
 		if (label.index < sockets_end && sockets[label.index].fd >= 0)
 			(void) nodedb_channel_ops.send_descriptor(reply_fd, sockets[label.index].fd, &label,
@@ -69,19 +69,19 @@ static void lend_sockets(const LaneLetter *letter, int reply_fd)
 	close(reply_fd);
 }
 
-static void read_mail(void)
+static void read_requests(void)
 {
-	LaneLetter letter;
+	LaneRequest request;
 	int fd;
 
-	(void) pg_atomic_exchange_u32(&lane_table->has_mail, 0);
-	while ((fd = nodedb_channel_ops.receive_descriptor(lane_mailbox[LANE_MAIL_RECEIVE], &letter,
-													   sizeof(letter))) >= 0)
+	(void) pg_atomic_exchange_u32(&lane_table->has_requests, 0);
+	while ((fd = nodedb_channel_ops.receive_descriptor(lane_request_sockets[LANE_PAIR_RECEIVE],
+													   &request, sizeof(request))) >= 0)
 	{
-		if (letter.loan_count == 0)
-			keep_socket(&letter.deposit, fd);
+		if (request.loan_count == 0)
+			keep_socket(&request.deposit, fd);
 		else
-			lend_sockets(&letter, fd);
+			lend_sockets(&request, fd);
 	}
 }
 
@@ -116,8 +116,8 @@ static void end_broken_lanes(void)
 
 void lane_keeper_turn(uint64 now_ms)
 {
-	if (pg_atomic_read_u32(&lane_table->has_mail) != 0)
-		read_mail();
+	if (pg_atomic_read_u32(&lane_table->has_requests) != 0)
+		read_requests();
 	if (sockets_end == 0 || now_ms < check_ms)
 		return;
 	check_ms = now_ms + CHECK_MS;

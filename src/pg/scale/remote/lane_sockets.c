@@ -62,31 +62,31 @@ static void make_room(void)
 		close_loan(last);
 }
 
-static bool post_letter(const ChannelOps *ops, const LaneLetter *letter, int fd)
+static bool post_request(const ChannelOps *ops, const LaneRequest *request, int fd)
 {
-	if (!ops->send_descriptor(lane_mailbox[LANE_MAIL_SEND], fd, letter, sizeof(*letter)))
+	if (!ops->send_descriptor(lane_request_sockets[LANE_PAIR_SEND], fd, request, sizeof(*request)))
 		return false;
-	(void) pg_atomic_exchange_u32(&lane_table->has_mail, 1);
+	(void) pg_atomic_exchange_u32(&lane_table->has_requests, 1);
 	nodedb_wake(&nodedb_shared->raft_latch);
 	return true;
 }
 
 bool lane_sockets_deposit(const ChannelOps *ops, const Lane *lane, int fd)
 {
-	return post_letter(ops, &(LaneLetter){.deposit = {lane->id, lanes_index(lane)}}, fd);
+	return post_request(ops, &(LaneRequest){.deposit = {lane->id, lanes_index(lane)}}, fd);
 }
 
 /* The session is likely to need the target's other lanes too. */
-static LaneLetter list_wanted_lanes(const Lane *first)
+static LaneRequest list_wanted_lanes(const Lane *first)
 {
-	LaneLetter letter = {.loan_count = 1, .loans = {lanes_index(first)}};
+	LaneRequest request = {.loan_count = 1, .loans = {lanes_index(first)}};
 
 	for (uint32 i = 0; i < pg_atomic_read_u32(&lane_table->end); i++)
-		if ((int) letter.loan_count < Min(LANE_LOANS_MAX, count_room()) && loans[i].id == 0 &&
-			i != letter.loans[0] &&
+		if ((int) request.loan_count < Min(LANE_LOANS_MAX, count_room()) && loans[i].id == 0 &&
+			i != request.loans[0] &&
 			lanes_target_of(&lane_table->lanes[i]) == lanes_target_of(first))
-			letter.loans[letter.loan_count++] = i;
-	return letter;
+			request.loans[request.loan_count++] = i;
+	return request;
 }
 
 /* Returns false if a socket may have been sent, but was not taken. */
@@ -113,17 +113,17 @@ static bool receive_loans(const ChannelOps *ops, int reply_fd)
 
 static void borrow_sockets(const ChannelOps *ops, Lane *lane)
 {
-	LaneLetter letter = list_wanted_lanes(lane);
+	LaneRequest request = list_wanted_lanes(lane);
 	int reply[2];
 	bool is_posted;
 
-	if (socketpair(AF_UNIX, LANE_MAIL_TYPE, 0, reply) != 0)
+	if (socketpair(AF_UNIX, LANE_PAIR_TYPE, 0, reply) != 0)
 		return;
-	is_posted = post_letter(ops, &letter, reply[LANE_MAIL_SEND]);
-	close(reply[LANE_MAIL_SEND]);
-	if (is_posted && receive_loans(ops, reply[LANE_MAIL_RECEIVE]) && !lane_sockets_has(lane))
+	is_posted = post_request(ops, &request, reply[LANE_PAIR_SEND]);
+	close(reply[LANE_PAIR_SEND]);
+	if (is_posted && receive_loans(ops, reply[LANE_PAIR_RECEIVE]) && !lane_sockets_has(lane))
 		lanes_set_target(lane, 0); /* the deposit was lost */
-	close(reply[LANE_MAIL_RECEIVE]);
+	close(reply[LANE_PAIR_RECEIVE]);
 }
 
 int lane_sockets_get(const ChannelOps *ops, Lane *lane)

@@ -21,13 +21,13 @@ typedef struct LaneLabel
 	uint32 index; /* in LaneTable.lanes */
 } LaneLabel;
 
-/* A message to lane_mailbox. It carries the socket to deposit, or one to which the loans are sent. */
-typedef struct LaneLetter
+/* A message to lane_request_sockets. It carries the socket to deposit, or one to which the loans are sent. */
+typedef struct LaneRequest
 {
 	LaneLabel deposit; /* if loan_count is 0 */
 	uint32 loan_count;
 	uint32 loans[LANE_LOANS_MAX]; /* indexes */
-} LaneLetter;
+} LaneRequest;
 
 /* The caller holds the lane, and keeps its own descriptor. Returns false on failure. */
 extern bool lane_sockets_deposit(const ChannelOps *ops, const Lane *lane, int fd);

@@ -16,21 +16,21 @@
 
 LaneTable *lane_table = NULL;
 LanePeer *lane_peers = NULL;
-int lane_mailbox[2] = {-1, -1};
+int lane_request_sockets[2] = {-1, -1};
 
 Size lanes_shmem_size(void)
 {
 	return offsetof(LaneTable, waiters) + MaxBackends * sizeof(LaneWaiter);
 }
 
-/* After a crash, the old mailbox may still have letters. Without a mailbox there are no lanes. */
-static void create_mailbox(void)
+/* After a crash, the old sockets may still have requests. Without sockets there are no lanes. */
+static void create_request_sockets(void)
 {
-	for (int i = 0; i < (int) lengthof(lane_mailbox); i++)
-		if (lane_mailbox[i] >= 0)
-			close(lane_mailbox[i]);
-	if (socketpair(AF_UNIX, LANE_MAIL_TYPE, 0, lane_mailbox) != 0)
-		lane_mailbox[LANE_MAIL_RECEIVE] = lane_mailbox[LANE_MAIL_SEND] = -1;
+	for (int i = 0; i < (int) lengthof(lane_request_sockets); i++)
+		if (lane_request_sockets[i] >= 0)
+			close(lane_request_sockets[i]);
+	if (socketpair(AF_UNIX, LANE_PAIR_TYPE, 0, lane_request_sockets) != 0)
+		lane_request_sockets[LANE_PAIR_RECEIVE] = lane_request_sockets[LANE_PAIR_SEND] = -1;
 }
 
 void lanes_shmem_init(void *at, bool found)
@@ -39,10 +39,10 @@ void lanes_shmem_init(void *at, bool found)
 	lane_peers = lane_table->peers;
 	if (found)
 		return;
-	create_mailbox();
+	create_request_sockets();
 	pg_atomic_init_u32(&lane_table->capacity, 0);
 	pg_atomic_init_u32(&lane_table->end, 0);
-	pg_atomic_init_u32(&lane_table->has_mail, 0);
+	pg_atomic_init_u32(&lane_table->has_requests, 0);
 	pg_atomic_init_u32(&lane_table->waiter_count, 0);
 	pg_atomic_init_u64(&lane_table->arrival_count, 0);
 	for (LanePeer *peer = lane_peers; peer < lane_peers + RAFT_MEMBERS_MAX; peer++)

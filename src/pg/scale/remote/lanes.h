@@ -22,9 +22,9 @@
 
 #define LANES_MAX 1024 /* to all other nodes */
 #define LANE_DATABASE_BUCKETS 31
-#define LANE_MAIL_TYPE (SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC)
-#define LANE_MAIL_RECEIVE 0
-#define LANE_MAIL_SEND 1
+#define LANE_PAIR_TYPE (SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC)
+#define LANE_PAIR_RECEIVE 0
+#define LANE_PAIR_SEND 1
 
 /* The raft worker writes the first four fields. No epoch is used twice, not even for another node. */
 typedef struct LanePeer
@@ -62,7 +62,7 @@ typedef struct LaneTable
 {
 	pg_atomic_uint32 capacity; /* raft worker: how many sockets it can keep */
 	pg_atomic_uint32 end;	   /* the lanes from here on have never been used */
-	pg_atomic_uint32 has_mail;
+	pg_atomic_uint32 has_requests;
 	pg_atomic_uint32 waiter_count;
 	pg_atomic_uint64 arrival_count;
 	LanePeer peers[RAFT_MEMBERS_MAX];
@@ -74,7 +74,7 @@ typedef struct LaneTable
 extern LaneTable *lane_table;
 extern LanePeer *lane_peers; /* those of the table */
 /* A socket pair from sessions to the raft worker, which all inherit from the postmaster. */
-extern int lane_mailbox[2];
+extern int lane_request_sockets[2];
 
 extern Size lanes_shmem_size(void);
 extern void lanes_shmem_init(void *at, bool found);
