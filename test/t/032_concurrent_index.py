@@ -690,7 +690,7 @@ def build_follows_a_rename_while_a_node_is_down(c):
 		c.stop(3)
 		c.execute(2, "ALTER TABLE uw RENAME TO uw_new")
 		release(c, 1, "index-built")
-		poll("the next build", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid' AND table_name = 'uw_new'") == "2", SECONDS)
+		poll("the next build", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid' AND table_name = 'uw_new'") == str(len(c.servers) - 1), SECONDS)
 		stopped(c, 1, "index-built")
 		release(c, 1, "index-built")
 		equal(session.end(), "ok")
@@ -708,7 +708,7 @@ def build_follows_a_renamed_table_or_schema(c):
 			c.execute(2, rename)
 			release(c, 1, "index-built")
 			poll("the next build", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'"
-												   " AND to_regclass(schema || '.' || table_name) = coalesce(to_regclass('ur.old'), to_regclass('us.old'))") == "3", SECONDS)
+												   " AND to_regclass(schema || '.' || table_name) = coalesce(to_regclass('ur.old'), to_regclass('us.old'))") == str(len(c.servers)), SECONDS)
 			stopped(c, 1, "index-built")
 		release(c, 1, "index-built")
 		equal(session.end(), "ok")
@@ -726,7 +726,7 @@ def comment_waits_for_the_builders_without_the_schema_lock(c):
 		build.start("CREATE INDEX CONCURRENTLY uc_v ON uc (v)")
 		waits = "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1 OR pid = $1"
 		poll("the builder's wait", lambda: local(c, 3, waits, old.pid), SECONDS)
-		poll("the other builders", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'") == "2", SECONDS)
+		poll("the other builders", lambda: c.value(1, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'") == str(len(c.servers) - 1), SECONDS)
 		comment.start("COMMENT ON TABLE uc IS 'waits'")
 		poll("the comment's wait", lambda: local(c, 2, waits, comment.pid), SECONDS)
 		old.execute("CREATE TABLE uc_other (); COMMIT")
