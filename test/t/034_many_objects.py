@@ -154,6 +154,17 @@ def wait_for_row(observer, table):
 
 
 @long_test
+def session_that_must_make_room_gets_a_serialization_failure(c):
+    make(c, "CREATE TABLE wanted (id int)")
+    with Session(c, 3) as observer, Session(c, 3) as session:
+        fill_lock_table(session)
+        session.start("SELECT pg_sleep(600)")
+        overtake(c, 1, "INSERT INTO wanted VALUES (1)")
+        equal(session.end(), "40001")
+        wait_for_row(observer, "wanted")
+
+
+@long_test
 def applier_that_cannot_connect_gets_room(c):
     c.execute(1, "CREATE DATABASE other")
     with c.connect(1, database="other") as writer:
@@ -175,10 +186,13 @@ def several_sessions_fill_the_lock_table(c):
     make(c, "CREATE TABLE crowded (id int)")
     with contextlib.ExitStack() as stack:
         observer, *sessions = [stack.enter_context(Session(c, 3)) for _ in range(5)]
-        fill_lock_table(sessions[0])
-        quarter = 1 + int(sessions[0].execute(
-            "SELECT count(*) / 4 FROM pg_lock_status() WHERE locktype = 'advisory'")[0][0])
-        sessions[0].execute("SELECT pg_advisory_unlock_all()")
+        # Any commit would abort this session while the table is full, so it releases them at once.
+        quarter = 1 + int(sessions[0].value("""
+            SET nodedb.advisory_locks = local;
+            DO $$ DECLARE n int = 0; BEGIN
+                LOOP PERFORM pg_advisory_xact_lock(n); n = n + 1; END LOOP;
+            EXCEPTION WHEN out_of_memory THEN PERFORM set_config('test.locks', n::text, false);
+            END $$; SHOW test.locks""")) // 4
         for i, session in enumerate(sessions):
             fill_lock_table(session, i * quarter + 1, (i + 1) * quarter)
         overtake(c, 1, "INSERT INTO crowded VALUES (1)")

@@ -297,7 +297,8 @@ kick(int pid, int backend, const LockInstanceData *wanted, bool holds_write_lock
 	if (newly_told)
 		pg_atomic_fetch_add_u64(&nodedb_shared->kicked, 1);
 	alarm_about(pid, lxid, since - TERMINATE_MS - grace);
-	kick_wake_idle(proc);
+	if (since < grace + TERMINATE_MS)	/* see kick_out() */
+		kick_wake_idle(proc);
 }
 
 /* Does pid stand in the queue ahead of the blocked process? */

@@ -23,6 +23,16 @@ void kick_wake_idle(const PGPROC *proc)
 	(void) SendProcSignal(proc->pid, PROCSIG_CATCHUP_INTERRUPT, pg_signal_id(proc));
 }
 
+/* A transaction that cannot be doomed thereby reports 40001 instead of a user's cancel request. */
+static void note_unannounced_kick(NodedbSlot *slot, const PGPROC *proc)
+{
+	if (slot->kicked_pid != proc->pid || slot->kicked_lxid != pg_lxid(proc))
+		slot->kicks = 0; /* the guard has not begun to time this transaction */
+	slot->kicked_pid = proc->pid;
+	slot->kicked_lxid = pg_lxid(proc);
+	slot->told = true;
+}
+
 bool kick_out(PGPROC *proc, const char *detail, bool terminate)
 {
 	NodedbSlot *slot = &nodedb_slots[pg_backend(proc)];
@@ -40,10 +50,13 @@ bool kick_out(PGPROC *proc, const char *detail, bool terminate)
 			slot->kicked_schema[0] = '\0';
 			strlcpy(slot->kicked_table, detail, NAMEDATALEN);
 		}
+		else
+			note_unannounced_kick(slot, proc);
 		kill(proc->pid, terminate ? SIGTERM : SIGINT);
 	}
 	SpinLockRelease(&slot->kick_lock);
-	if (!committing)
+	/* A session that is slow to handle these wakeups would never get to the termination. */
+	if (!committing && !terminate)
 		kick_wake_idle(proc);
 	return !committing;
 }
