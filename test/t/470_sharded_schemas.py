@@ -230,12 +230,17 @@ def commands_on_a_table_keep_its_dump_whole(c):
             p.run("ALTER TABLE firm " + sql, "TABLE firm")
             equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [], sql)
         p.run("ALTER TABLE firm ADD code int DEFAULT 1",
-              "CREATE UNIQUE INDEX named ON ONLY firm (name, code)",
+              "CREATE UNIQUE INDEX named ON firm (name, code)",
               "COMMENT ON INDEX named IS 'x'")
         p.fail("23505", "INSERT INTO firm SELECT 9, name FROM firm WHERE t = 1")
         p.run("ALTER TABLE firm ALTER code TYPE bigint")
         equal(c.execute(2, "SET search_path = whole;" + DUMPED_AS_PARTITIONS), [])
         p.run("SELECT obj_description('named'::regclass)", "DROP INDEX named")
+        check_warns(p, "CREATE INDEX stepwise ON ONLY firm (code)", "leaves out the shards")
+        for i in 0, 1:
+            p.sharded.execute(f"CREATE INDEX part_{i} ON firm_{i} (code);"
+                              f"ALTER INDEX stepwise ATTACH PARTITION part_{i}")
+        p.sharded.execute("DROP INDEX stepwise")
         with c.connect(2) as reader, concurrent.futures.ThreadPoolExecutor() as pool:
             reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
             build = pool.submit(c.execute, 1, "CREATE INDEX CONCURRENTLY ON whole.firm (name)")
@@ -300,7 +305,8 @@ def a_large_table_is_dumped_whole_or_not_at_all(c):
 
 @test
 def an_incompletely_restored_key_stops_writers(c):
-    with schema(c, "mixed", SHOP + "; DROP TABLE item") as p:
+    with schema(c, "mixed", SHOP + """; DROP TABLE item; CREATE TABLE city (id int PRIMARY KEY);
+            ALTER TABLE firm ADD city int REFERENCES city""") as p:
         p.shard("firm")
         sections = [client("pg_dump", "-nmixed", "--section", section, c.dsn(2) + options)
                     for section, options in (("pre-data", " options=-cnodedb.show_shards=on"),
@@ -312,6 +318,7 @@ def an_incompletely_restored_key_stops_writers(c):
             fails("55000", p.sharded.execute, sql)
         p.run("TABLE firm", "ALTER TABLE firm DROP CONSTRAINT firm_pkey, ADD PRIMARY KEY (t)")
         p.fail("23505", "INSERT INTO firm VALUES (3, 'again')")
+        p.fail("23503", "UPDATE firm SET city = 1")
 
 
 @test

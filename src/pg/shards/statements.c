@@ -174,8 +174,6 @@ static List *altered_tables(const UtilityCall *call)
 
 	if (IsA(stmt, AlterTableStmt))
 		return list_make1(((AlterTableStmt *) stmt)->relation);
-	if (IsA(stmt, IndexStmt))
-		return list_make1(((IndexStmt *) stmt)->relation);
 	return IsA(stmt, TruncateStmt) ? ((TruncateStmt *) stmt)->relations : NIL;
 }
 
@@ -190,6 +188,16 @@ static bool may_be_in_comment(const char *source, int end, int name)
 	return false;
 }
 
+/* No dump has the foreign keys of the shards. */
+static bool adds_foreign_key(const Node *stmt)
+{
+	const AlterTableCmd *cmd =
+		IsA(stmt, AlterTableStmt) ? linitial(((AlterTableStmt *) stmt)->cmds) : NULL;
+
+	return cmd != NULL && cmd->subtype == AT_AddConstraint &&
+		   ((Constraint *) cmd->def)->contype == CONSTR_FOREIGN;
+}
+
 /* With ONLY, no shard would enforce a new constraint. The text changes too, for the other nodes. */
 static void remove_only(UtilityCall *call, int position)
 {
@@ -200,7 +208,8 @@ static void remove_only(UtilityCall *call, int position)
 
 	if (name->inh || !shard_tree_is_sharded(RangeVarGetRelid(name, NoLock, true)))
 		return;
-	if (restore_is_running() && shard_dump_has_attached(RangeVarGetRelid(name, NoLock, true)))
+	if (restore_is_running() && !adds_foreign_key(call->pstmt->utilityStmt) &&
+		shard_dump_has_attached(RangeVarGetRelid(name, NoLock, true)))
 		return;
 	while (end > 0 && scanner_isspace(call->source[end - 1]))
 		end--;
@@ -215,6 +224,17 @@ static void remove_only(UtilityCall *call, int position)
 	call->source = source;
 	call->pstmt = copyObject(call->pstmt);
 	((RangeVar *) list_nth(altered_tables(call), position))->inh = true;
+}
+
+/* ON ONLY exists for partitioned tables, and scripts for release 0.6 index the shards themselves. */
+static void warn_of_index_without_parts(const IndexStmt *stmt)
+{
+	if (!stmt->relation->inh && !restore_is_running() &&
+		shard_tree_is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
+		ereport(WARNING,
+				(errmsg("ON ONLY leaves out the shards of table \"%s\"", stmt->relation->relname),
+				 errdetail("The index has no effect until you attach an index of each shard."),
+				 errhint("To index all rows, leave out ONLY.")));
 }
 
 /* pg_dump --clean drops the keys of the shards, which can only go with those of their table. */
@@ -264,6 +284,8 @@ void shard_statements_utility(UtilityCall *call)
 	{
 		if (IsA(stmt, SecLabelStmt) && shard_dump_restore_label((SecLabelStmt *) stmt))
 			return;
+		if (IsA(stmt, IndexStmt))
+			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
 	}
