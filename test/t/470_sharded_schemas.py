@@ -220,6 +220,19 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
 
 
 @test
+def resharding_spares_the_altered_shards_of_other_tables(c):
+    tables = "named", "follows", "checked", "viewed"
+    with schema(c, "spared", "", changes_shards=True) as p:
+        for table in tables:
+            p.run(f"CREATE TABLE {table} (t smallint)")
+            p.shard(table)
+        p.sharded.execute("ALTER TABLE checked_0 ADD CHECK (t > 0);"
+                          "CREATE VIEW part AS TABLE viewed_0")
+        check_warns(p, "SELECT nodedb.change_shard_count('named', 4)", "keeps its shards")
+        equal([len(p.sharded.execute(LAYOUT, table)) for table in tables], [4, 4, 2, 2])
+
+
+@test
 def commands_on_a_table_keep_its_dump_whole(c):
     with schema(c, "whole", SHOP + "; ALTER TABLE firm ALTER name SET COMPRESSION lz4") as p:
         p.shard("firm")

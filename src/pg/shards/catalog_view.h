@@ -41,6 +41,8 @@ extern bool shard_dump_is_running(void);
 extern void shard_dump_adapt_query(Query *query, bool database_has_shards);
 /* Returns NULL unless the relation is a merged table of this dump, or one of its shards. */
 extern const ViewedRelation *shard_dump_find(Oid relid);
+/* The OIDs of the sharded tables whose shards have nothing of their own. */
+extern List *shard_dump_list_whole_tables(void);
 extern void shard_dump_check_locked(const LockStmt *stmt);
 /* Refuse to give pg_dump the rows of a sharded table if they could not be restored. */
 extern void shard_dump_check_size(Oid relid);

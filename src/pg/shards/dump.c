@@ -214,30 +214,60 @@ static bool merge_table(void *arg)
 	return false;
 }
 
-static void choose_tables(void)
+/* Returns a list of Candidates. */
+static List *find_whole_tables(Datum patterns)
 {
-	HTAB *relations = hash_table_create("nodedb dumped tables", 64, sizeof(Oid),
-										sizeof(ViewedRelation), TopTransactionContext);
-	Datum patterns = makeArrayResult(dump.patterns, CurrentMemoryContext);
+	MemoryContext context = CurrentMemoryContext;
 	Rights caller = rights_of_nodedb(NULL);
-	SPITupleTable *rows;
+	List *tables = NIL;
 
 	if (SPI_connect() != SPI_OK_CONNECT ||
 		SPI_execute_with_args("SELECT * FROM nodedb.whole_tables($1)", 1, (Oid[]){TEXTARRAYOID},
 							  &patterns, NULL, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not list the sharded tables");
-	rows = SPI_tuptable;
-	for (uint64 i = 0; i < rows->numvals; i++)
+	MemoryContextSwitchTo(context);
+	for (uint64 i = 0; i < SPI_tuptable->numvals; i++)
 	{
+		Candidate *table = palloc(sizeof(Candidate));
 		Datum values[3];
 		bool nulls[3];
 
-		heap_deform_tuple(rows->vals[i], rows->tupdesc, values, nulls);
-		(void) subtransaction_keep_if(
-			merge_table, &(Candidate){relations, DatumGetObjectId(values[0]),
-									  DatumGetObjectId(values[1]), DatumGetInt16(values[2])});
+		heap_deform_tuple(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, values, nulls);
+		*table = (Candidate){NULL, DatumGetObjectId(values[0]), DatumGetObjectId(values[1]),
+							 DatumGetInt16(values[2])};
+		tables = lappend(tables, table);
 	}
 	SPI_finish();
+	rights_back(&caller);
+	return tables;
+}
+
+List *shard_dump_list_whole_tables(void)
+{
+	List *relids = NIL;
+	ListCell *cell;
+
+	/* The caller's statement may have sharded tables, or waited for others to do so. */
+	PushActiveSnapshot(GetLatestSnapshot());
+	foreach (cell, find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID))))
+		relids = lappend_oid(relids, ((Candidate *) lfirst(cell))->relid);
+	PopActiveSnapshot();
+	return relids;
+}
+
+static void choose_tables(void)
+{
+	HTAB *relations = hash_table_create("nodedb dumped tables", 64, sizeof(Oid),
+										sizeof(ViewedRelation), TopTransactionContext);
+	List *tables = find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext));
+	Rights caller = rights_of_nodedb(NULL);
+	ListCell *cell;
+
+	foreach (cell, tables)
+	{
+		((Candidate *) lfirst(cell))->relations = relations;
+		(void) subtransaction_keep_if(merge_table, lfirst(cell));
+	}
 	rights_back(&caller);
 	dump.relations = relations;
 }

@@ -9,6 +9,7 @@
  * 3. The rows of a large table are gathered under its lock only if the caller's transaction rules
  *    out everything else, or to merge all its shards.
  */
+#include "catalog_view.h"
 #include "layout.h"
 #include "online.h"
 #include "partitioned.h"
@@ -18,6 +19,7 @@
 #include "locks/tables.h"
 #include "scale/remote/sizes.h"
 #include "session/session.h"
+#include "shard_tree.h"
 #include "state/member/major_upgrade.h"
 #include "state/replica/replicas.h"
 #include "util/subtransaction.h"
@@ -40,6 +42,29 @@ typedef struct Request
 
 /* ---- the tables ---- */
 
+/* Resharding would drop what a user has added to a shard, or fail because something uses one. */
+static List *without_altered_shards(List *tables)
+{
+	List *unaltered;
+	ListCell *cell;
+
+	if (tables == NIL || !shard_tree_is_supported())
+		return tables;
+	unaltered = shard_dump_list_whole_tables();
+	foreach (cell, tables)
+		if (shard_tree_is_sharded(lfirst_oid(cell)) &&
+			!list_member_oid(unaltered, lfirst_oid(cell)))
+		{
+			ereport(WARNING,
+					(errmsg("colocated table \"%s\" keeps its shards, because they have objects or "
+							"properties of their own",
+							get_rel_name(lfirst_oid(cell))),
+					 errhint("To replace them, call nodedb.change_shard_count() for that table.")));
+			tables = foreach_delete_current(tables, cell);
+		}
+	return tables;
+}
+
 static List *add_colocated_tables(List *named)
 {
 	List *others = NIL;
@@ -61,7 +86,7 @@ static List *add_colocated_tables(List *named)
 					(errmsg("colocated table \"%s\" keeps its shards, because you do not own it",
 							get_rel_name(lfirst_oid(cell))),
 					 errhint("Its owner can call nodedb.change_shard_count().")));
-	return list_concat(others, named);
+	return list_concat(without_altered_shards(others), named);
 }
 
 /* Returns false, like plan_steps(), so that the locks are released. */
