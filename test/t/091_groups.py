@@ -406,6 +406,16 @@ def status(c, node, id):
 PAY = "WITH x AS (UPDATE a SET n = n - 1 WHERE id = 4000 RETURNING 1) UPDATE c SET n = n + 1 FROM x WHERE c.id = 4000"
 
 
+def release_until_done(c, session):
+	"""A leader change, as after an earlier test's restarts, can cost the statement another attempt."""
+	def has_ended():
+		release(c, session.node, "before-propose")
+		return not session.busy()
+
+	poll("the end of the statement", has_ended, SECONDS)
+	return session.end()
+
+
 def paid(c, node=1):
 	"""What was moved from a to c, the same in both."""
 	out, came = c.execute(node, "SELECT -a.n, c.n FROM a, c WHERE a.id = 4000 AND c.id = 4000")[0]
@@ -553,14 +563,7 @@ def a_statement_is_run_again(c):
 		equal(run(c, 2, SKIP_LOCKS, "UPDATE c SET v = 'other' WHERE id = 4000"), "ok")
 		release(c, 1, "before-propose")
 		stopped(c, 1, "before-propose", one.pid)
-
-		def has_ended():
-			"""A leader change, as after the previous test's restarts, can cost another attempt."""
-			release(c, 1, "before-propose")
-			return not one.busy()
-
-		poll("the end of the statement", has_ended, SECONDS)
-		equal(one.end(), "ok")
+		equal(release_until_done(c, one), "ok")
 	equal(paid(c), before + 1)
 
 
@@ -578,8 +581,7 @@ def a_retry_locks_first_in_several_groups(c):
 		for table, writer in (("a", two), ("c", three)):
 			writer.start("BEGIN; UPDATE %s SET v = 'third' WHERE id = 4000; COMMIT" % table)
 			wait_until_blocked(c, writer, one)
-		release(c, 1, "before-propose")
-		equal([one.end(), two.end(), three.end()], ["ok"] * 3)
+		equal([release_until_done(c, one), two.end(), three.end()], ["ok"] * 3)
 	equal(paid(c), before + 1)
 	equal(run(c, 2, "SELECT FROM a, c WHERE a.id = 4000 AND c.id = 4000 FOR UPDATE NOWAIT"), "ok")
 

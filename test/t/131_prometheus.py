@@ -27,7 +27,13 @@ SHIPPED = os.path.join(os.path.dirname(os.path.realpath(__file__)),
 PORT, EXPORTER_PORT = free_ports(2)
 DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
-setup(nodes=3)
+# Release 0.6 has these names, so they keep their units.
+NOT_IN_SECONDS = ["nodedb_catch_up_milliseconds", "nodedb_parallel_serial_microseconds_total",
+                  "nodedb_throttled_milliseconds_total", "nodedb_turn_slept_microseconds_total",
+                  "nodedb_turn_spun_microseconds_total"]
+
+# A node that archives rightly alerts until it has a backup from after its join.
+setup(nodes=3, conf=["archive_mode = off"])
 
 
 def start(*command, **environment):
@@ -58,7 +64,9 @@ def promtool_accepts_the_metrics_and_the_rules(c):
     c.execute(1, "SELECT nodedb.rename_node(3, $1)", 'a "b" \\ \u00e4')
     text = poll("the name", lambda: "\u00e4" in (t := endpoints.ask(c, 1, "/metrics").body) and t)
     c.execute(1, "SELECT nodedb.rename_node(3, 'node3')")
-    subprocess.run(["promtool", "check", "metrics"], input=text.encode(), check=True)
+    check = subprocess.run(["promtool", "check", "metrics"], input=text, encoding="utf-8",
+                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    equal([line.split(" use base unit ")[0] for line in check.stdout.splitlines()], NOT_IN_SECONDS)
     subprocess.run(["promtool", "check", "config", SHIPPED + "/prometheus.yml"], check=True)
 
 
