@@ -221,15 +221,20 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
 
 @test
 def resharding_spares_the_altered_shards_of_other_tables(c):
-    tables = "named", "follows", "checked", "viewed"
+    tables = "named", "follows", "clustered", "old", "checked", "viewed", "granted"
     with schema(c, "spared", "", changes_shards=True) as p:
         for table in tables:
             p.run(f"CREATE TABLE {table} (t smallint)")
             p.shard(table)
         p.sharded.execute("ALTER TABLE checked_0 ADD CHECK (t > 0);"
-                          "CREATE VIEW part AS TABLE viewed_0")
+                          "CREATE VIEW part AS TABLE viewed_0; GRANT SELECT ON granted_0 TO reader")
+        p.run("CREATE INDEX sorted ON clustered (t)", "CLUSTER clustered USING sorted",
+              "GRANT SELECT ON old TO PUBLIC", "ALTER TABLE old ENABLE ROW LEVEL SECURITY")
+        for shard in "old_0", "old_1":  # as release 0.6 leaves them after commands on the table
+            p.sharded.execute(f"ALTER TABLE {shard} DISABLE ROW LEVEL SECURITY, OWNER TO reader;"
+                              f"ALTER TABLE {shard} SET SCHEMA public")
         check_warns(p, "SELECT nodedb.change_shard_count('named', 4)", "keeps its shards")
-        equal([len(p.sharded.execute(LAYOUT, table)) for table in tables], [4, 4, 2, 2])
+        equal([len(p.sharded.execute(LAYOUT, table)) for table in tables], [4, 4, 4, 4, 2, 2, 2])
 
 
 @test
