@@ -273,13 +273,15 @@ def status_names_a_database_that_cannot_be_used(c):
         poll(text, lambda: text in local(c, 3, "SELECT nodedb.status()"), SECONDS)
 
     os.rename(version, version + ".away")
-    local(c, 3, "SELECT count(pg_terminate_backend(pid, 10000)) FROM pg_stat_activity "
-          "WHERE datname = 'blue'")
-    run(c, 1, "blue", "INSERT INTO item VALUES (-2)")
-    status_says('could not connect to database "blue"')
-    c.restart(3)
-    status_says('could not read the ledger of database "blue"')
-    os.rename(version + ".away", version)
+    try:
+        local(c, 3, "SELECT count(pg_terminate_backend(pid, 10000)) FROM pg_stat_activity "
+              "WHERE datname = 'blue'")
+        run(c, 1, "blue", "INSERT INTO item VALUES (-2)")
+        status_says('could not connect to database "blue"')
+        c.restart(3)
+        status_says('could not read the ledger of database "blue"')
+    finally:
+        os.rename(version + ".away", version)
     c.wait_ready(SECONDS)
     check_all(c)
 

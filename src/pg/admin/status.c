@@ -61,21 +61,21 @@ static void show_node(StringInfo out)
 	MemberState state = (MemberState) pg_atomic_read_u32(&s->member_state);
 	Diagnosis diagnoses[DIAGNOSES_MAX];
 	int n = diagnose_all(diagnoses);
+	/* No other problem may hide why the node does not start. */
+	bool leads_with_state = n == 0 || (state == MEMBER_STARTING &&
+									   strstr(diagnoses[0].state, member_state_reason()) == NULL);
 
 	appendStringInfo(out, "node %u \"%s\" of cluster %016llx: ", s->self, node_name(s->self),
 					 (unsigned long long) s->cluster_id);
-	if (n > 0)
-		appendStringInfoString(out, diagnoses[0].state);
-	else
-		appendStringInfoString(out, member_state_text(state));
-	if (n == 0 && state != MEMBER_RUNNING && state != MEMBER_WITNESS)
+	appendStringInfoString(out, leads_with_state ? member_state_text(state) : diagnoses[0].state);
+	if (leads_with_state && state != MEMBER_RUNNING && state != MEMBER_WITNESS)
 		appendStringInfo(out, " (%s)", member_state_reason());
 	else if (state == MEMBER_RUNNING && !pg_atomic_read_u32(&s->caught_up))
 		appendStringInfoString(out, " (has not caught up since its start: new sessions need "
 									"nodedb.read_consistency = local or session)");
 	for (int i = 0; i < n; i++)
 	{
-		if (i > 0)
+		if (i > 0 || leads_with_state)
 			show_further_diagnosis(out, &diagnoses[i]);
 		else
 			show_diagnosis(out, &diagnoses[i]);
