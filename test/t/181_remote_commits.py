@@ -125,17 +125,20 @@ def single_statement_is_retried(c):
 
 @long_test
 def single_statement_is_retried_after_losing_its_branch(c):
+    """A new branch can continue the statement, unless that has used a row's address."""
     retried = metric(c, HERE, "nodedb_statements_retried_total")
-    with Session(c, HERE) as session, Session(c, HOLDER[2]) as blocker:
-        blocker.execute("BEGIN;" + add(2, 18, 10))
-        session.start("UPDATE t2 SET n = n + 1 WHERE id IN (17, 18)")
-        wait_until_blocked(c, session, blocker)
-        c.execute(HOLDER[2], "SELECT pg_terminate_backend(pid, 30000) FROM pg_stat_activity"
-                  " WHERE backend_type = 'nodedb branch' AND backend_xid IS NOT NULL")
-        blocker.execute("COMMIT")
-        equal(session.end(), "ok")
-    equal([stored(c, 2, 17), stored(c, 2, 18)], [1, 11])
-    equal(metric(c, HERE, "nodedb_statements_retried_total"), retried + 1)
+    for retries, condition in enumerate(("", " AND ctid IS NOT NULL")):
+        with Session(c, HERE) as session, Session(c, HOLDER[2]) as blocker:
+            blocker.execute("BEGIN;" + add(2, 18, 10))
+            session.start("UPDATE t2 SET n = n + 1 WHERE id IN (17, 18)" + condition)
+            wait_until_blocked(c, session, blocker)
+            assert c.execute(HOLDER[2], "SELECT pg_terminate_backend(pid, 30000)"
+                             " FROM pg_stat_activity"
+                             " WHERE backend_type = 'nodedb branch' AND xact_start IS NOT NULL")
+            blocker.execute("COMMIT")
+            equal(session.end(), "ok")
+        equal(metric(c, HERE, "nodedb_statements_retried_total"), retried + retries)
+    equal([stored(c, 2, 17), stored(c, 2, 18)], [2, 22])
 
 
 @test

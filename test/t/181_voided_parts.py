@@ -128,6 +128,28 @@ def the_record_outlives_the_database(c):
 
 
 @long_test
+def a_client_uses_the_only_replica_that_is_not_stuck(_):
+    """Node 1 lacks group 2, whose leader gets stuck while a transaction has changes there."""
+    with Cluster(4, init_options="data_groups => 3, replication_factor => 3") as c:
+        create_tables(c)
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [2, 3, 4])
+        c.lead(2, 2)
+        mislay(c, "t1", 2, 3)
+        with c.connect(COORDINATOR) as session:
+            session.execute("BEGIN; INSERT INTO t2 VALUES (0)")
+            c.execute(COORDINATOR, "INSERT INTO t1 VALUES (1)")
+            c.execute(4, "INSERT INTO t2 VALUES (1)")
+            equal(session.value("SELECT count(*) FROM t2"), "2")
+            session.execute("COMMIT")
+            for key in range(2, 30):
+                session.execute("INSERT INTO t2 VALUES (%d)" % key)
+                session.execute("INSERT INTO t1 VALUES (%d); UPDATE t2 SET id = id" % key)
+                equal(session.value("SELECT count(*) FROM t1 JOIN t2 USING (id)"), str(key))
+        wait_stuck(c, 2, 3)
+
+
+@long_test
 def a_schema_change_is_voided_whole(c):
     """Both other nodes fail to build the index, so the discard quarantines the coordinator."""
     with unprepared(c, COORDINATOR), c.connect(COORDINATOR) as session:
@@ -150,28 +172,6 @@ def a_schema_change_is_voided_whole(c):
     c.execute(HOLDER[3], "INSERT INTO t1 VALUES (7); INSERT INTO t2 VALUES (7)")
     equal(counts(c, HOLDER[2], 7), [1, 1, 0])
     c.leave_broken("the coordinator is quarantined")
-
-
-@long_test
-def a_client_uses_the_only_replica_that_is_not_stuck(_):
-    """Node 1 lacks group 2, whose leader gets stuck while a transaction has changes there."""
-    with Cluster(4, init_options="data_groups => 3, replication_factor => 3") as c:
-        create_tables(c)
-        replicas.wait_settled(c)
-        replicas.place(c, 2, [2, 3, 4])
-        c.lead(2, 2)
-        mislay(c, "t1", 2, 3)
-        with c.connect(COORDINATOR) as session:
-            session.execute("BEGIN; INSERT INTO t2 VALUES (0)")
-            c.execute(COORDINATOR, "INSERT INTO t1 VALUES (1)")
-            c.execute(4, "INSERT INTO t2 VALUES (1)")
-            equal(session.value("SELECT count(*) FROM t2"), "2")
-            session.execute("COMMIT")
-            for key in range(2, 30):
-                session.execute("INSERT INTO t2 VALUES (%d)" % key)
-                session.execute("INSERT INTO t1 VALUES (%d); UPDATE t2 SET id = id" % key)
-                equal(session.value("SELECT count(*) FROM t1 JOIN t2 USING (id)"), str(key))
-        wait_stuck(c, 2, 3)
 
 
 main()
