@@ -220,9 +220,9 @@ CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
 -- Sharding such a table again must give the same shards. Only a command that names a shard may
--- remove a table from this list. Unless "exact", it ignores the marks of CLUSTER, and the schema,
--- owner and row security that release 0.6 did not pass on to the shards.
-CREATE FUNCTION whole_tables(patterns text[], exact boolean DEFAULT true)
+-- remove a table from this list. So it ignores the marks of CLUSTER, and the schema, owner and row
+-- security that release 0.6 did not pass on to the shards.
+CREATE FUNCTION whole_tables(patterns text[])
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 SELECT t.oid, min(l.objoid), min(partattrs[0])
@@ -235,15 +235,11 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
    AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions)::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
-	OR exact AND (s.relnamespace, s.relowner, s.relrowsecurity) <> (t.relnamespace, t.relowner, t.relrowsecurity)
 	OR s.reltablespace <> t.reltablespace OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
 	OR s.relreplident NOT IN ('d', t.relreplident)
-	OR EXISTS (SELECT FROM unnest(s.relacl) item
-			   WHERE NOT coalesce(t.relacl, acldefault('r', t.relowner)) @> item)
-	   AND (exact OR EXISTS (
-			SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
-			WHERE grantee NOT IN (s.relowner, t.relowner)
-			EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl)))
+	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
+			   WHERE grantee NOT IN (s.relowner, t.relowner)
+			   EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl))
 	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
 				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid)
 				UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = s.oid)))
@@ -273,9 +269,9 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_trigger g WHERE tgrelid = s.oid AND NOT tgisinternal
 			   AND tgenabled IS DISTINCT FROM (SELECT tgenabled FROM pg_trigger WHERE oid = g.tgparentid))
 	OR EXISTS (SELECT FROM pg_index x JOIN pg_class i ON i.oid = indexrelid
-			   WHERE indrelid = s.oid AND indisvalid AND (exact AND indisclustered OR NOT EXISTS (
+			   WHERE indrelid = s.oid AND indisvalid AND NOT EXISTS (
 					SELECT FROM pg_inherits h JOIN pg_class p ON p.oid = h.inhparent
-					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions))
+					WHERE h.inhrelid = i.oid AND p.reloptions IS NOT DISTINCT FROM i.reloptions)
 					 -- As for a plain table, a dump leaves out an unfinished CREATE INDEX CONCURRENTLY.
 					 AND NOT EXISTS (SELECT FROM nodedb.index_builds b JOIN pg_namespace n ON nspname = b.schema
 									 WHERE (n.oid, b.name) = (i.relnamespace, i.relname)))

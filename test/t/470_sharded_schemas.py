@@ -208,7 +208,7 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
                     "COMMENT ON INDEX item_0_pkey IS 'x'",
                     *("ALTER TABLE item_0 " + change for change in (
                         "ADD CHECK (v > 0)", "ALTER v SET DEFAULT 1", "SET (fillfactor = 50)",
-                        "ALTER v SET NOT NULL", "CLUSTER ON item_0_pkey"))):
+                        "ALTER v SET NOT NULL"))):
             equal(p.sharded.value(f"BEGIN; {sql}; {whole}"), "0", sql)
             p.sharded.execute("ROLLBACK")
         p.sharded.execute("ALTER TABLE item_0 ADD CHECK (v > 0)")
@@ -233,8 +233,13 @@ def resharding_spares_the_altered_shards_of_other_tables(c):
         for shard in "old_0", "old_1":  # as release 0.6 leaves them after commands on the table
             p.sharded.execute(f"ALTER TABLE {shard} DISABLE ROW LEVEL SECURITY, OWNER TO reader;"
                               f"ALTER TABLE {shard} SET SCHEMA public")
+        p.run("INSERT INTO old SELECT generate_series(1, 9)")
+        text = client("pg_dump", "-c", "-tspared.old", "-tspared.clustered", c.dsn(1))
+        equal("BY HASH" in text, False, "partitions in the dump")
+        equal(text.split("COPY spared.old")[1].split("\\.")[0].count("\n"), 1 + 9, "its rows")
         check_warns(p, "SELECT nodedb.change_shard_count('named', 4)", "keeps its shards")
         equal([len(p.sharded.execute(LAYOUT, table)) for table in tables], [4, 4, 4, 4, 2, 2, 2])
+        p.run("TABLE old")
 
 
 @test

@@ -215,16 +215,15 @@ static bool merge_table(void *arg)
 }
 
 /* Returns a list of Candidates. */
-static List *find_whole_tables(Datum patterns, bool is_exact)
+static List *find_whole_tables(Datum patterns)
 {
 	MemoryContext context = CurrentMemoryContext;
 	Rights caller = rights_of_nodedb(NULL);
 	List *tables = NIL;
 
 	if (SPI_connect() != SPI_OK_CONNECT ||
-		SPI_execute_with_args(
-			"SELECT * FROM nodedb.whole_tables($1, $2)", 2, (Oid[]){TEXTARRAYOID, BOOLOID},
-			(Datum[]){patterns, BoolGetDatum(is_exact)}, NULL, true, 0) != SPI_OK_SELECT)
+		SPI_execute_with_args("SELECT * FROM nodedb.whole_tables($1)", 1, (Oid[]){TEXTARRAYOID},
+							  &patterns, NULL, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not list the sharded tables");
 	MemoryContextSwitchTo(context);
 	for (uint64 i = 0; i < SPI_tuptable->numvals; i++)
@@ -250,7 +249,7 @@ List *shard_dump_list_whole_tables(void)
 
 	/* The caller's statement may have sharded tables, or waited for others to do so. */
 	PushActiveSnapshot(GetLatestSnapshot());
-	foreach (cell, find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID)), false))
+	foreach (cell, find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID))))
 		relids = lappend_oid(relids, ((Candidate *) lfirst(cell))->relid);
 	PopActiveSnapshot();
 	return relids;
@@ -260,7 +259,7 @@ static void choose_tables(void)
 {
 	HTAB *relations = hash_table_create("nodedb dumped tables", 64, sizeof(Oid),
 										sizeof(ViewedRelation), TopTransactionContext);
-	List *tables = find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext), true);
+	List *tables = find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext));
 	Rights caller = rights_of_nodedb(NULL);
 	ListCell *cell;
 
