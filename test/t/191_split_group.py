@@ -255,12 +255,11 @@ def a_crash_of_the_caller_leaves_an_empty_group_that_can_move(c):
 @long_test
 def a_replica_that_crashes_before_it_commits_the_split_repeats_it(c):
     arrange(c, 4)
-    with Session(c, 1, "SET nodedb.stop_at = 'before-propose'") as caller:
+    c.wait_caught_up()
+    stop_applier(c, 2, "bulk-commit")
+    with Session(c, 1) as caller:
         caller.start("SELECT nodedb.split_group(2)")
-        stopped(c, 1, "before-propose")
-        stop_applier(c, 2, "apply-commit")
-        release(c, 1, "before-propose")
-        stopped(c, 2, "apply-commit")
+        stopped(c, 2, "bulk-commit")
         c.execute(2, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
         c.kill(2)
         c.start(2)

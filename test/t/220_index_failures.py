@@ -181,6 +181,7 @@ def expressions_are_evaluated_once(c):
                  " DO UPDATE SET n = o.n + 10")
     for i in c:
         equal(by_index(c, i, "o1", "o_n", "loud(n) IN (15, 16, 22, 24) AND loud(id) > 1"), "4")
+    make(c, "DROP TABLE o")
 
 
 @test
