@@ -222,9 +222,9 @@ def a_high_number_is_not_given_to_a_later_object(_):
     with Cluster(3) as c:
         c.execute(1, "CREATE TABLE high (t regclass PRIMARY KEY, n int)")
         insert = "INSERT INTO high SELECT $1::int8 + n, 0 FROM generate_series(1, 99) n"
-        for start in (3_000_000_000, 3_100_000_000):
+        for start in (3_050_000_000, 3_100_000_000):
             c.execute(1, insert, start)
-        for node, start in ((3, 3_100_000_000), (2, 3_000_000_000)):
+        for node, start in ((3, 3_100_000_000), (2, 3_050_000_000)):
             c.wait_caught_up()
             c.stop(node)
             subprocess.run([BIN + "/pg_resetwal", "-o", str(start), c.servers[node].data],
@@ -457,6 +457,7 @@ def a_role_that_other_nodes_lack_is_refused(c):
     poll("the nodes' roles", lambda: c.value(
         1, "SELECT count(DISTINCT node_id) FROM nodedb.node_roles") == "3", 120)
     fails("42704", c.execute, 1, "INSERT INTO members VALUES ('solo')")
+    c.execute(1, "SET nodedb.replicate_ddl = off; DROP ROLE solo")
 
 
 CHANGES = [

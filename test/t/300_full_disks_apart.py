@@ -43,6 +43,9 @@ def drop_frees_one_replica(c):
     for table, group, nodes in (("large", 2, [1, 2, 3]), ("kept", 3, [2, 3, 4])):
         replicas.place(c, group, nodes)
         make(c, PAGE_PER_ROW % table, "SELECT nodedb.place_table('%s', %d)" % (table, group))
+    # The donor leads the fewest groups. A copy of node 4 would fit, because it lacks group 2.
+    c.lead(2, 1)
+    c.lead(3, 4)
     grow(c, "kept", 1)
     grow(c, "large", 140)
     c.wait_caught_up()
