@@ -718,6 +718,19 @@ def build_follows_a_renamed_table_or_schema(c):
 
 
 @test
+def a_function_must_not_depend_on_a_hiding_temporary_table(c):
+	make(c, "CREATE TABLE hidden_step AS SELECT 1 AS n; CREATE TABLE stepped AS SELECT 1 AS v; CREATE FUNCTION add_step(int) RETURNS int"
+			" IMMUTABLE LANGUAGE plpgsql SET search_path = public AS 'BEGIN RETURN $1 + n FROM hidden_step; END'")
+	with c.connect(1) as session:
+		session.execute("CREATE TEMP TABLE hidden_step AS SELECT 2 AS n")
+		fails("0A000", session.execute, "CREATE INDEX CONCURRENTLY ON stepped (add_step(v))")
+		session.execute("CREATE INDEX CONCURRENTLY ON stepped (abs(v))")
+		session.execute("ALTER TABLE hidden_step RENAME TO hides_nothing")
+		session.execute("CREATE INDEX CONCURRENTLY ON stepped (add_step(v))")
+	make(c, "DROP TABLE stepped")
+
+
+@test
 def comment_waits_for_the_builders_without_the_schema_lock(c):
 	"""The builder of node 3 waits for a transaction that goes on to change the schema."""
 	make(c, "CREATE TABLE uc (v int)")

@@ -56,6 +56,7 @@
 
 #include "internal.h"
 #include "transaction_end.h"
+#include "util/catalog_scan.h"
 #include "util/latch_sleep.h"
 #include "util/restarts.h"
 #include "util/rights.h"
@@ -90,6 +91,7 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_tablespace.h"
@@ -293,10 +295,49 @@ static List *expressions_of(const IndexStmt *analyzed)
 	return expressions;
 }
 
+/* Whether a temporary table of this name hides another relation in the search path. */
+static bool hides_relation(const char *name)
+{
+	ListCell *lc;
+
+	foreach (lc, fetch_search_path(true))
+		if (!isTempNamespace(lfirst_oid(lc)) && OidIsValid(get_relname_relid(name, lfirst_oid(lc))))
+			return isTempNamespace(get_rel_namespace(RelnameGetRelid(name)));
+	return false;
+}
+
+/* All builders would read the hidden table, so no comparison of their keys would notice it. */
+static void refuse_hidden_tables(void)
+{
+	Oid schema;
+	Oid toast_schema;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	GetTempNamespaceState(&schema, &toast_schema);
+	scan = catalog_scan_dependents(NamespaceRelationId, schema);
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_depend *object = (Form_pg_depend) GETSTRUCT(row);
+
+		if (object->classid == RelationRelationId && hides_relation(get_rel_name(object->objid)))
+			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+							errmsg("cannot build this index concurrently while temporary table "
+								   "\"%s\" hides another table",
+								   get_rel_name(object->objid)),
+							errdetail("The index calls a function that could read it, but the "
+									  "build runs in other processes."),
+							errhint("Drop the temporary table, or use a new session.")));
+	}
+	catalog_scan_end(scan);
+}
+
 static void describe_settings(Build *b, bool evaluates, bool calls_user_code)
 {
 	if (!cluster_runs_0_7())
 		return;
+	if (calls_user_code)
+		refuse_hidden_tables();
 	b->settings = print_settings(evaluates ? ddl_record_settings() : NIL);
 	b->session = pstrdup(worker_session_describe(calls_user_code));
 }
