@@ -336,20 +336,21 @@ def equal_process_ids_need_the_node_id(c):
 
 @contextlib.contextmanager
 def haproxy(c, sticky):
-    """Run the configuration of docs/connecting.md in front of the cluster, and yield its port."""
+    """Run the configuration of docs/connecting.md and yield the port that spreads clients."""
     try:
         program = prerequisites.haproxy()
     except prerequisites.Unavailable as error:
         skip(str(error))
     with open(os.path.join(ROOT, "docs", "connecting.md")) as file:
         page = file.read()
-    port, = free_ports(1)
+    port, leader_port = free_ports(2)
     path = os.path.join(c.dir, "haproxy.cfg")
     conf = re.search(r"```haproxy\n(.*?)```", page, re.S)[1]
     for i in c:
         conf = conf.replace("10.0.0.%d:5432" % i, "127.0.0.1:%d port %d"
                             % (c.servers[i].port, c.servers[i].http_port))
-    conf = conf.replace("bind :5432", "bind 127.0.0.1:%d" % port)
+    conf = conf.replace("bind :5432", "bind 127.0.0.1:%d" % leader_port)
+    conf = conf.replace("bind :5433", "bind 127.0.0.1:%d" % port)
     conf = re.sub(r"timeout (check|connect) \w+", r"timeout \1 30s", conf)    # for a busy machine
     with open(path, "w") as file:
         file.write(conf if sticky else re.sub(r"(?m)^ *stick.*\n", "", conf))

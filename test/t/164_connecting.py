@@ -7,6 +7,7 @@ partition. test/bench/connecting.py measures how long that takes. Only `make tes
 import atexit
 import collections
 import concurrent.futures
+import contextlib
 import functools
 import os
 import subprocess
@@ -104,11 +105,15 @@ def the_leader_port_uses_a_backup_if_it_cannot_reach_the_leader(c):
 def drain_under_load(c, clients, victim):
     """Return the number of commits. An error of any client fails the test."""
     done, other = threading.Event(), victim % 3 + 1
+    exiting = threading.Lock()
     visits = {name: collections.Counter() for name in clients}
 
     def work(name):
         while not done.wait(PACE_SECONDS):
-            visits[name][clients[name]()] += 1
+            # The kernel resets a connection that arrives as PostgreSQL exits, and libpq then tries
+            # no other host.
+            with exiting if name == "libpq" else contextlib.nullcontext():
+                visits[name][clients[name]()] += 1
 
     def await_commits():
         goal = {name: sum(visits[name].values()) + 10 for name in clients}
@@ -122,7 +127,8 @@ def drain_under_load(c, clients, victim):
             c.execute(other, "SELECT nodedb.drain_node($1)", victim)
             poll("the node has no clients", seconds=180, interval=0.5, condition=lambda: c.value(
                 other, "SELECT state FROM nodedb.health WHERE node_id = $1", victim) == "drained")
-            c.stop(victim)
+            with exiting:
+                c.stop(victim)
             await_commits()
             c.start(victim)
             c.execute(other, "SELECT nodedb.resume_node($1)", victim)
