@@ -281,22 +281,19 @@ def role_dropped_while_a_node_publishes_it(c):
 @test
 def busy_worker_reloads_its_settings(c):
     """The worker publishes extensions and then roles, and does not sleep in between."""
-    def is_publishing_extensions():
-        """Other workers stop at the same event."""
-        writers = c.execute(
-            2, "SELECT pid IN (SELECT pid FROM pg_locks WHERE mode = 'RowExclusiveLock'"
-               " AND relation = 'nodedb.available_extensions'::regclass) FROM nodedb.stop_events")
-        return ("t",) in writers
-
+    worker = "backend_type = 'nodedb leases' AND datname = current_database()"
+    restart = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE " + worker
     stop_applier(c, 2, "before-propose")
     try:
+        # A transaction that began without the setting would put the deleted rows back unstopped.
+        c.execute(2, restart)
         c.execute(1, "DELETE FROM nodedb.available_extensions"
                      " WHERE node_id = 2 AND name = 'plpgsql';"
                      "DELETE FROM nodedb.node_roles WHERE node_id = 2 AND role = 'postgres'")
         c.wait_caught_up()
-        c.execute(2, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
-                     " WHERE backend_type = 'nodedb leases'")
-        poll("the worker publishes the extensions", is_publishing_extensions)
+        c.execute(2, restart)
+        poll("this worker, and not only another one, stops", lambda: c.execute(
+            2, "SELECT FROM nodedb.stop_events JOIN pg_stat_activity USING (pid) WHERE " + worker))
         stop_applier(c, 2, "roles-read")
         release(c, 2, "before-propose")
         stopped(c, 2, "roles-read")
