@@ -94,6 +94,7 @@
 #include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type_d.h"
 #include "commands/defrem.h"
@@ -306,6 +307,26 @@ static bool hides_relation(const char *name)
 	return false;
 }
 
+/* Functions can call each other, so this searches the code of all that are not built in. */
+static bool is_named_in_function(const char *name)
+{
+	SysScanDesc scan = catalog_scan_all(ProcedureRelationId);
+	bool found = false;
+	HeapTuple row;
+
+	while (!found && (row = systable_getnext(scan)) != NULL)
+	{
+		bool is_null;
+		Datum code =
+			heap_getattr(row, Anum_pg_proc_prosrc, RelationGetDescr(scan->heap_rel), &is_null);
+
+		found = ((Form_pg_proc) GETSTRUCT(row))->oid >= FirstNormalObjectId &&
+				strcasestr(TextDatumGetCString(code), name) != NULL;
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
 /* All builders would read the hidden table, so no comparison of their keys would notice it. */
 static void refuse_hidden_tables(void)
 {
@@ -320,7 +341,8 @@ static void refuse_hidden_tables(void)
 	{
 		const FormData_pg_depend *object = (Form_pg_depend) GETSTRUCT(row);
 
-		if (object->classid == RelationRelationId && hides_relation(get_rel_name(object->objid)))
+		if (object->classid == RelationRelationId && hides_relation(get_rel_name(object->objid)) &&
+			is_named_in_function(get_rel_name(object->objid)))
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 							errmsg("cannot build this index concurrently while temporary table "
 								   "\"%s\" hides another table",
