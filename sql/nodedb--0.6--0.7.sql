@@ -219,10 +219,12 @@ GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
--- Sharding such a table again must give the same shards. Only a command that names a shard may
--- remove a table from this list. So it ignores the marks of CLUSTER, and the schema, owner and row
--- security that release 0.6 did not pass on to the shards.
-CREATE FUNCTION whole_tables(patterns text[])
+-- Sharding such a table again must give the same shards. A command that suits a plain table must not
+-- remove it from this list. So this ignores the marks of CLUSTER, the comments that PostgreSQL copies
+-- to rebuilt indexes, and what release 0.6 did not pass on to the shards: schema, owner, row security,
+-- tablespace, compression and REVOKE. The last three count as such if they were set on the table, all
+-- shards differ from it alike, and no shard is marked as SHARD_ALTERED (src/pg/shards/as_table.h).
+CREATE FUNCTION whole_tables(patterns text[], only_table oid DEFAULT 0)
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 SELECT t.oid, min(l.objoid), min(partattrs[0])
@@ -230,19 +232,33 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 	 JOIN pg_inherits ON inhparent = t.oid JOIN pg_class s ON s.oid = inhrelid
 	 LEFT JOIN pg_class toast ON toast.oid = s.reltoastrelid
 	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
+	 CROSS JOIN LATERAL (
+		SELECT array_agg(what ORDER BY what) AS differences, bool_and(is_set) AS are_set_on_table FROM (
+			SELECT s.reltablespace::text, t.reltablespace <> 0 WHERE s.reltablespace <> t.reltablespace
+			UNION ALL SELECT (attname, a.attcompression)::text, p.attcompression <> ''
+				FROM pg_attribute a JOIN pg_attribute p USING (attname)
+				WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND a.attcompression NOT IN ('', p.attcompression)
+			UNION ALL SELECT (h.inhparent, description)::text, true
+				FROM pg_index JOIN pg_inherits h ON h.inhrelid = indexrelid JOIN pg_description ON objoid = indexrelid
+				WHERE indrelid = s.oid
+			UNION ALL SELECT surplus::text, t.relacl IS NOT NULL
+					OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl) FROM (
+				SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
+				WHERE grantee NOT IN (s.relowner, t.relowner)
+				EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl)) surplus
+		) difference (what, is_set)) own
+WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
-   AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions)::text) = 1
+   AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions, differences)::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
-	OR s.reltablespace <> t.reltablespace OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
+	OR differences IS NOT NULL AND (NOT are_set_on_table OR (
+		SELECT count(*) > 2 FROM pg_depend WHERE (classid, objid, refobjid) = (s.tableoid, s.oid, t.oid)))
+	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
 	OR s.relreplident NOT IN ('d', t.relreplident)
-	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
-			   WHERE grantee NOT IN (s.relowner, t.relowner)
-			   EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl))
 	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
-				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid)
-				UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = s.oid)))
+				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid) AND classid <> s.tableoid)))
 	OR EXISTS (SELECT FROM pg_opclass WHERE oid = ANY (partclass) AND NOT opcdefault
 			   AND opcnamespace <> 'nodedb'::regnamespace)
 	OR EXISTS (SELECT FROM pg_depend WHERE classid = s.tableoid AND objid IN (s.oid, t.oid) AND deptype = 'e')
@@ -254,7 +270,6 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
 				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
-					 OR a.attcompression NOT IN ('', p.attcompression)
 					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
 	-- Everything that depends on the shard must have come from its table.
 	OR EXISTS (SELECT FROM pg_depend d

@@ -7,6 +7,7 @@ tables, unsharded, gives the right results, errors and catalog listings.
 import concurrent.futures
 import contextlib
 import os
+import re
 import subprocess
 import tempfile
 import threading
@@ -201,15 +202,18 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
     whole = "SELECT count(*) FROM nodedb.whole_tables('{}') WHERE relation = 'item'::regclass"
     with schema(c, "custom", SHOP, changes_shards=True) as p:
         p.shard("item")
-        equal(p.sharded.value(whole), "1")
+        p.sharded.execute("GRANT SELECT ON item TO keeper; GRANT SELECT ON item_0 TO keeper")
+        equal((p.sharded.value(whole), "pg_dump" in str(p.sharded.notices)), ("1", False))
         for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
                     "GRANT SELECT ON item_0 TO reader", "GRANT SELECT (v) ON item_0 TO reader",
                     "COMMENT ON TABLE item_0 IS 'x'", "CREATE POLICY p ON item_0",
                     "COMMENT ON INDEX item_0_pkey IS 'x'",
+                    "GRANT DELETE ON custom.item_0, custom.item_1 TO reader",
                     *("ALTER TABLE item_0 " + change for change in (
                         "ADD CHECK (v > 0)", "ALTER v SET DEFAULT 1", "SET (fillfactor = 50)",
                         "ALTER v SET NOT NULL"))):
-            equal(p.sharded.value(f"BEGIN; {sql}; {whole}"), "0", sql)
+            check_warns(p, "BEGIN;" + sql, "as a partitioned table")
+            equal(p.sharded.value(whole), "0", sql)
             p.sharded.execute("ROLLBACK")
         p.sharded.execute("ALTER TABLE item_0 ADD CHECK (v > 0)")
         dump = subprocess.run([BIN + "/pg_dump", "-cv", "-ncustom", c.dsn(2)], check=True,
@@ -217,6 +221,10 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
         equal(("v > 0" in dump.stdout, "names of its shards" in dump.stderr), (True, True))
         client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=dump.stdout)
         p.run("TABLE item")
+        for call in "change_shard_count('item', 4, false)", "undistribute_table('item')":
+            p.sharded.execute("GRANT SELECT ON item_0 TO keeper")
+            p.sharded.execute("SELECT nodedb." + call)
+            p.run("TABLE item")
 
 
 @test
@@ -307,18 +315,20 @@ def indexes_with_long_names_are_built_in_parallel(c):
 
 
 @test
-def a_large_table_is_dumped_whole_or_not_at_all(c):
-    def dump(gigabytes, options=""):
-        c.execute(1, "SET nodedb.replicate_ddl = off; UPDATE pg_class SET relpages = %d"
-                     " WHERE oid = 'large.firm_0'::regclass" % (gigabytes << 17))
-        return subprocess.run([BIN + "/pg_dump", "-tlarge.firm", c.dsn(1) + options], text=True,
-                              capture_output=True)
-
-    with schema(c, "large", SHOP + "; ALTER TABLE firm SET (autovacuum_enabled = off)") as p:
-        p.shard("firm")
-        equal("COPY large.firm (" in dump(200).stdout, True)
-        equal("too large to dump as one table" in dump(300).stderr, True)
-        equal(dump(300, " options=-cnodedb.show_shards=on").returncode, 0)
+def a_large_table_can_be_restored_in_batches(c):
+    with open(os.path.dirname(__file__) + "/../../docs/migrating.md") as manual:
+        program = re.search(r"awk '(.*?)'", manual.read(), re.S)[1].replace("100000", "100")
+    with schema(c, "large", "CREATE TABLE log AS SELECT 'COPY ' || repeat('x', 1500) line,"
+                " generate_series(1, 2000) t") as p:
+        p.shard("log")
+        text = "SET nodedb.max_transaction_size = 1;\n" + client("pg_dump", "-anlarge", c.dsn(2))
+        p.sharded.execute("TRUNCATE log")
+        refused = subprocess.run([BIN + "/psql", "-X", c.dsn(1)], input=text, text=True,
+                                 capture_output=True)
+        assert "too much data" in refused.stderr, refused.stderr
+        client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1),
+               text=subprocess.check_output(["awk", program], input=text, text=True))
+        p.run("TABLE log")
     for setting, limit in (("", "1TB"), ("SET ROLE keeper", "4GB"),
                            ("SET nodedb.max_transaction_size = '4GB'", "4GB")):
         with c.connect(1) as restore:
@@ -504,6 +514,7 @@ def readers_of_a_table_may_read_its_shards(c):
 
 
 def check_warns(p, sql, text):
+    p.sharded.notices.clear()
     p.sharded.execute(sql)
     equal(text in str(p.sharded.notices), True, f"a warning in {p.sharded.notices}")
 

@@ -34,6 +34,24 @@ extern void shard_privileges_follow_grant(const GrantStmt *stmt);
 /* Raise an error for a shard that a query names, and whose rows row security would all hide. */
 extern void shard_privileges_check_policies(Oid relid);
 
+/* ---- named_shards.c ---- */
+
+/* Call the first before a client's command, and pass its result to the second afterward. */
+extern List *named_shards_find_tables(const UtilityCall *call);
+extern void named_shards_warn(const List *tables);
+
+typedef enum ShardMark
+{
+	/* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
+	SHARD_ATTACHED = 1,
+	/* The shard differs from its table on purpose. nodedb.whole_tables() relies on this value. */
+	SHARD_ALTERED = 2
+} ShardMark;
+
+/* Does nothing unless the relation is a shard. */
+extern void named_shards_mark(const RangeVar *name, ShardMark mark);
+extern bool named_shards_were_attached(Oid table);
+
 /* ---- commands.c ---- */
 
 extern UtilityHook shard_commands_utility;

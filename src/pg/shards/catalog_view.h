@@ -41,16 +41,11 @@ extern bool shard_dump_is_running(void);
 extern void shard_dump_adapt_query(Query *query, bool database_has_shards);
 /* Returns NULL unless the relation is a merged table of this dump, or one of its shards. */
 extern const ViewedRelation *shard_dump_find(Oid relid);
-/* The OIDs of the sharded tables whose shards have nothing of their own. */
-extern List *shard_dump_list_whole_tables(void);
+/* Whether the table is sharded, and its shards have nothing of their own. */
+extern bool shard_dump_is_whole(Oid relid);
 extern void shard_dump_check_locked(const LockStmt *stmt);
-/* Refuse to give pg_dump the rows of a sharded table if they could not be restored. */
-extern void shard_dump_check_size(Oid relid);
 
 /* Shard a table as its label says. Returns false for any other label. */
 extern bool shard_dump_restore_label(const SecLabelStmt *stmt);
-/* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
-extern void shard_dump_note_attached(Oid partition);
-extern bool shard_dump_has_attached(Oid relid);
 
 #endif

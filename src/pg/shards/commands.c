@@ -21,7 +21,6 @@
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
-#include "commands/comment.h"
 #include "commands/defrem.h"
 #include "commands/policy.h"
 #include "commands/tablecmds.h"
@@ -139,7 +138,7 @@ static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
 		((PartitionCmd *) cmd->def)->bound->strategy != PARTITION_STRATEGY_HASH)
 		return false;
 	run_instead(call, (Node *) stmt, call->context);
-	shard_dump_note_attached(RangeVarGetRelid(((PartitionCmd *) cmd->def)->name, NoLock, true));
+	named_shards_mark(((PartitionCmd *) cmd->def)->name, SHARD_ATTACHED);
 	return true;
 }
 
@@ -238,12 +237,9 @@ static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt 
 static void rename_truncated_indexes(Oid shard, CommandId since)
 {
 	const char *shard_name = get_rel_name(shard);
-	Relation rel = table_open(shard, AccessShareLock);
-	List *indexes = RelationGetIndexList(rel);
 	ListCell *cell;
 
-	table_close(rel, NoLock);
-	foreach (cell, indexes)
+	foreach (cell, ddl_shards_indexes(shard))
 	{
 		HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(lfirst_oid(cell)));
 		const char *name = get_rel_name(lfirst_oid(cell));
@@ -281,37 +277,16 @@ static Oid find_indexed_table(const Node *stmt)
 	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
 }
 
-/* ---- comments on indexes ---- */
-
-static Oid find_retyped_table(const Node *stmt)
+/* Returns the table if the command sets a property that release 0.6 did not pass on to shards. */
+static const RangeVar *find_storage_change(const Node *stmt)
 {
 	ListCell *cell;
 
 	foreach (cell, IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->cmds : NIL)
-		if (lfirst_node(AlterTableCmd, cell)->subtype == AT_AlterColumnType)
-			return RangeVarGetRelid(((AlterTableStmt *) stmt)->relation, NoLock, true);
-	return InvalidOid;
-}
-
-/* When PostgreSQL rebuilds an index, it may copy the comment to the shards, which then look altered. */
-static void remove_copied_comments(Oid relid)
-{
-	ListCell *index;
-	ListCell *part;
-
-	foreach (index, is_sharded(relid) ? ddl_shards_indexes(relid) : NIL)
-	{
-		const char *comment = GetComment(lfirst_oid(index), RelationRelationId, 0);
-
-		foreach (part, comment != NULL ? find_inheritance_children(lfirst_oid(index), NoLock) : NIL)
-		{
-			const char *copy = GetComment(lfirst_oid(part), RelationRelationId, 0);
-
-			if (copy != NULL && strcmp(copy, comment) == 0)
-				DeleteComments(lfirst_oid(part), RelationRelationId, 0);
-		}
-	}
-	CommandCounterIncrement();
+		if (lfirst_node(AlterTableCmd, cell)->subtype == AT_SetCompression ||
+			lfirst_node(AlterTableCmd, cell)->subtype == AT_SetTableSpace)
+			return ((AlterTableStmt *) stmt)->relation;
+	return NULL;
 }
 
 void shard_commands_utility(UtilityCall *call)
@@ -320,7 +295,7 @@ void shard_commands_utility(UtilityCall *call)
 	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 	Oid indexed = find_indexed_table(stmt);
-	Oid retyped = find_retyped_table(stmt);
+	const RangeVar *changed = find_storage_change(stmt);
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 
@@ -339,8 +314,8 @@ void shard_commands_utility(UtilityCall *call)
 		utility_next(call);
 	if (is_grant)
 		shard_privileges_follow_grant((GrantStmt *) stmt);
-	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, NoLock) : NIL)
+	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, AccessShareLock) : NIL)
 		rename_truncated_indexes(lfirst_oid(cell), first);
-	foreach (cell, OidIsValid(retyped) ? shard_tree_leaves(retyped) : NIL)
-		remove_copied_comments(lfirst_oid(cell));
+	if (changed != NULL)
+		named_shards_mark(changed, SHARD_ALTERED);
 }

@@ -341,19 +341,17 @@ void shard_constraints_add_using_index(const UtilityCall *call, Oid relid, const
 /* Returns the invalid index of a constraint, or InvalidOid. */
 static Oid find_incomplete_key(Oid relid)
 {
-	SysScanDesc scan =
-		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
+	Relation rel = try_table_open(relid, AccessShareLock);
 	Oid found = InvalidOid;
-	HeapTuple row;
+	ListCell *cell;
 
-	while ((row = systable_getnext(scan)) != NULL)
-	{
-		const FormData_pg_index *index = (Form_pg_index) GETSTRUCT(row);
-
-		if (!index->indisvalid && OidIsValid(get_index_constraint(index->indexrelid)))
-			found = index->indexrelid;
-	}
-	catalog_scan_end(scan);
+	if (rel == NULL)
+		return InvalidOid;
+	foreach (cell, RelationGetIndexList(rel))
+		if (!get_index_isvalid(lfirst_oid(cell)) &&
+			OidIsValid(get_index_constraint(lfirst_oid(cell))))
+			found = lfirst_oid(cell);
+	table_close(rel, AccessShareLock);
 	return found;
 }
 
@@ -369,7 +367,7 @@ void shard_constraints_require_complete(Oid relid)
 		Oid table = lfirst_oid(cell);
 		Oid index = find_incomplete_key(table);
 
-		if (OidIsValid(index) && shard_dump_has_attached(table) && shard_tree_is_supported())
+		if (OidIsValid(index) && named_shards_were_attached(table) && shard_tree_is_supported())
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					 errmsg("constraint \"%s\" of table \"%s\" is not completely restored",

@@ -6,7 +6,8 @@
  *
  * Invariants:
  * 1. The merged tables are chosen once, under the dump's snapshot, when pg_dump lists the tables.
- * 2. A table is dumped as partitions only if its shards have been changed or selected by name.
+ * 2. A table is dumped as partitions only if its shards have been changed or selected by name, if
+ *    ON ONLY has left them out, or if it has been added to an extension.
  * 3. A pattern selects or excludes a table with all its shards, unless it spells out a shard's name.
  */
 #include "catalog_view.h"
@@ -17,7 +18,6 @@
 #include "placement.h"
 #include "shard_tree.h"
 #include "state/replica/resharded.h"
-#include "util/catalog_scan.h"
 #include "util/hash_table.h"
 #include "util/relation_name.h"
 #include "util/rights.h"
@@ -26,10 +26,7 @@
 #include "access/sysattr.h"
 #include "access/tableam.h"
 #include "access/xact.h"
-#include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/pg_depend.h"
-#include "catalog/pg_inherits.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
@@ -48,8 +45,6 @@
 #include "utils/varlena.h"
 
 #define LABEL_PREFIX "sharded by "
-/* A quarter of the largest transaction, because rows can be larger in the log than on disk. */
-#define WHOLE_TABLE_MAX_GB 256
 
 /* This lasts until the transaction ends. */
 static struct
@@ -214,16 +209,17 @@ static bool merge_table(void *arg)
 	return false;
 }
 
-/* Returns a list of Candidates. */
-static List *find_whole_tables(Datum patterns)
+/* Returns a list of Candidates. InvalidOid stands for all tables. */
+static List *find_whole_tables(Datum patterns, Oid relid)
 {
 	MemoryContext context = CurrentMemoryContext;
 	Rights caller = rights_of_nodedb(NULL);
 	List *tables = NIL;
 
 	if (SPI_connect() != SPI_OK_CONNECT ||
-		SPI_execute_with_args("SELECT * FROM nodedb.whole_tables($1)", 1, (Oid[]){TEXTARRAYOID},
-							  &patterns, NULL, true, 0) != SPI_OK_SELECT)
+		SPI_execute_with_args(
+			"SELECT * FROM nodedb.whole_tables($1, $2)", 2, (Oid[]){TEXTARRAYOID, OIDOID},
+			(Datum[]){patterns, ObjectIdGetDatum(relid)}, NULL, true, 0) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not list the sharded tables");
 	MemoryContextSwitchTo(context);
 	for (uint64 i = 0; i < SPI_tuptable->numvals; i++)
@@ -242,24 +238,23 @@ static List *find_whole_tables(Datum patterns)
 	return tables;
 }
 
-List *shard_dump_list_whole_tables(void)
+bool shard_dump_is_whole(Oid relid)
 {
-	List *relids = NIL;
-	ListCell *cell;
+	List *tables;
 
 	/* The caller's statement may have sharded tables, or waited for others to do so. */
 	PushActiveSnapshot(GetLatestSnapshot());
-	foreach (cell, find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID))))
-		relids = lappend_oid(relids, ((Candidate *) lfirst(cell))->relid);
+	tables = find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID)), relid);
 	PopActiveSnapshot();
-	return relids;
+	return tables != NIL && shard_tree_is_sharded(relid);
 }
 
 static void choose_tables(void)
 {
 	HTAB *relations = hash_table_create("nodedb dumped tables", 64, sizeof(Oid),
 										sizeof(ViewedRelation), TopTransactionContext);
-	List *tables = find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext));
+	List *tables =
+		find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext), InvalidOid);
 	Rights caller = rights_of_nodedb(NULL);
 	ListCell *cell;
 
@@ -317,36 +312,6 @@ void shard_dump_check_locked(const LockStmt *stmt)
 	}
 }
 
-static uint64 estimate_pages(Oid relid)
-{
-	FormData_pg_class table;
-	FormData_pg_class toast = {0};
-
-	if (!nodedb_pg_class(relid, &table))
-		return 0;
-	if (OidIsValid(table.reltoastrelid))
-		(void) nodedb_pg_class(table.reltoastrelid, &toast);
-	return (uint64) (BlockNumber) table.relpages + (BlockNumber) toast.relpages;
-}
-
-void shard_dump_check_size(Oid relid)
-{
-	uint64 pages = 0;
-	ListCell *cell;
-
-	if (!shard_dump_is_running())
-		return;
-	foreach (cell, find_inheritance_children(relid, NoLock))
-		pages += estimate_pages(lfirst_oid(cell));
-	if (pages * BLCKSZ > (uint64) WHOLE_TABLE_MAX_GB << 30)
-		ereport(ERROR,
-				(errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-				 errmsg("table \"%s\" is too large to dump as one table", get_rel_name(relid)),
-				 errdetail("It has more than %d GB, which one transaction would have to restore.",
-						   WHOLE_TABLE_MAX_GB),
-				 errhint("To dump its shards, set PGOPTIONS=-cnodedb.show_shards=on.")));
-}
-
 /* ---- restoring ---- */
 
 /* The shards of a renamed table have their old names, which subscribers and scripts may use. */
@@ -393,31 +358,4 @@ bool shard_dump_restore_label(const SecLabelStmt *stmt)
 	ddl_shards_issue(&layout);
 	restore_shard_names(layout.relid, names);
 	return true;
-}
-
-/* The note is a second copy of the shard's dependency, so it is not dumped and goes with the shard. */
-void shard_dump_note_attached(Oid partition)
-{
-	if (shard_tree_is_supported() && shard_tree_is_shard(partition))
-		recordDependencyOn(&(ObjectAddress){RelationRelationId, partition, 0},
-						   &(ObjectAddress){RelationRelationId, shard_tree_parent(partition), 0},
-						   DEPENDENCY_AUTO);
-}
-
-bool shard_dump_has_attached(Oid relid)
-{
-	int count = 0;
-	ListCell *cell;
-
-	foreach (cell, find_inheritance_children(relid, NoLock))
-	{
-		SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, lfirst_oid(cell));
-		HeapTuple row;
-
-		while ((row = systable_getnext(scan)) != NULL)
-			count += ((Form_pg_depend) GETSTRUCT(row))->refobjid == relid;
-		catalog_scan_end(scan);
-		count--;
-	}
-	return count > 0 || !shard_tree_is_supported();
 }

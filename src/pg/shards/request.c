@@ -45,15 +45,12 @@ typedef struct Request
 /* Resharding would drop what a user has added to a shard, or fail because something uses one. */
 static List *without_altered_shards(List *tables)
 {
-	List *unaltered;
 	ListCell *cell;
 
 	if (tables == NIL || !shard_tree_is_supported())
 		return tables;
-	unaltered = shard_dump_list_whole_tables();
 	foreach (cell, tables)
-		if (shard_tree_is_sharded(lfirst_oid(cell)) &&
-			!list_member_oid(unaltered, lfirst_oid(cell)))
+		if (shard_tree_is_sharded(lfirst_oid(cell)) && !shard_dump_is_whole(lfirst_oid(cell)))
 		{
 			ereport(WARNING,
 					(errmsg("colocated table \"%s\" keeps its shards, because they have objects or "

@@ -149,7 +149,6 @@ static Node *select_copied_columns(const CopyStmt *copy)
 	SelectStmt *select = makeNode(SelectStmt);
 	ListCell *cell;
 
-	shard_dump_check_size(RelationGetRelid(rel));
 	foreach (cell, CopyGetAttnums(columns, rel, copy->attlist))
 	{
 		ColumnRef *column = makeNode(ColumnRef);
@@ -209,7 +208,7 @@ static void remove_only(UtilityCall *call, int position)
 	if (name->inh || !shard_tree_is_sharded(RangeVarGetRelid(name, NoLock, true)))
 		return;
 	if (restore_is_running() && !adds_foreign_key(call->pstmt->utilityStmt) &&
-		shard_dump_has_attached(RangeVarGetRelid(name, NoLock, true)))
+		named_shards_were_attached(RangeVarGetRelid(name, NoLock, true)))
 		return;
 	while (end > 0 && scanner_isspace(call->source[end - 1]))
 		end--;
@@ -258,6 +257,7 @@ void shard_statements_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
 	CopyStmt *copy = (CopyStmt *) stmt;
+	List *named = NIL;
 
 	if (drops_key_of_shard((AlterTableStmt *) stmt))
 		return;
@@ -288,6 +288,8 @@ void shard_statements_utility(UtilityCall *call)
 			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
+		named = named_shards_find_tables(call);
 	}
 	utility_next(call);
+	named_shards_warn(named);
 }

@@ -1,0 +1,147 @@
+/*
+ * named_shards.c: commands that name a shard instead of its table.
+ *
+ * They keep working as in release 0.6. A dump can then hold the result only as a partitioned table
+ * (dump.c), which changes how pg_restore selects its rows, so the command warns of that.
+ *
+ * Invariant: a command's text only decides about the warning. The catalogs decide about the dump.
+ */
+#include "as_table.h"
+
+#include "catalog_view.h"
+#include "ddl/restore_local.h"
+#include "shard_tree.h"
+#include "util/catalog_scan.h"
+
+#include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_inherits.h"
+#include "common/keywords.h"
+#include "miscadmin.h"
+#include "parser/scanner.h"
+#include "utils/lsyscache.h"
+
+#define TOKEN_IDENTIFIER 258 /* see parser/scanner.h */
+
+/* ---- the warning ---- */
+
+static bool has_shard_number(const char *text)
+{
+	for (const char *at = strchr(text, '_'); at != NULL; at = strchr(at + 1, '_'))
+		if (isdigit((unsigned char) at[1]))
+			return true;
+	return false;
+}
+
+/* Returns InvalidOid unless the name is that of a partition or of its index. */
+static Oid find_parent(const char *schema, const char *name)
+{
+	Oid relid = schema != NULL ? get_relname_relid(name, get_namespace_oid(schema, true))
+							   : RelnameGetRelid(name);
+
+	return shard_tree_parent(get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true)
+																	 : relid);
+}
+
+static List *find_sharded_tables(const char *text)
+{
+	core_yy_extra_type extra;
+	core_yyscan_t scanner = scanner_init(text, &extra, &ScanKeywords, ScanKeywordTokens);
+	core_YYSTYPE value = {.str = NULL};
+	const char *schema = NULL;
+	const char *word = NULL;
+	List *tables = NIL;
+	YYLTYPE position;
+	int token;
+
+	extra.escape_string_warning = false;
+	while ((token = core_yylex(&value, &position, scanner)) != 0)
+	{
+		Oid parent = token == TOKEN_IDENTIFIER ? find_parent(schema, value.str) : InvalidOid;
+
+		if (OidIsValid(parent) && !list_member_oid(tables, parent) && shard_tree_is_sharded(parent))
+			tables = lappend_oid(tables, parent);
+		schema = token == '.' ? word : NULL;
+		/* A schema may be named like a keyword, whose tokens follow all others. */
+		word = token == TOKEN_IDENTIFIER || token >= ScanKeywordTokens[0] ? value.keyword : NULL;
+	}
+	scanner_finish(scanner);
+	return tables;
+}
+
+List *named_shards_find_tables(const UtilityCall *call)
+{
+	const PlannedStmt *pstmt = call->pstmt;
+	bool is_internal = call->context != PROCESS_UTILITY_TOPLEVEL && call->dest == None_Receiver;
+	const char *text = call->source + Max(pstmt->stmt_location, 0);
+
+	if (is_internal || MyBackendType != B_BACKEND || restore_is_running() ||
+		GetCommandLogLevel(pstmt->utilityStmt) != LOGSTMT_DDL)
+		return NIL;
+	if (pstmt->stmt_len > 0)
+		text = pnstrdup(text, pstmt->stmt_len);
+	return has_shard_number(text) && shard_tree_is_supported() ? find_sharded_tables(text) : NIL;
+}
+
+void named_shards_warn(const List *tables)
+{
+	ListCell *cell;
+
+	foreach (cell, tables)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		CommandCounterIncrement();
+		if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE && !shard_dump_is_whole(relid))
+			ereport(WARNING,
+					(errmsg("pg_dump treats \"%s\" as a partitioned table, because a shard has "
+							"objects or properties of its own",
+							get_rel_name(relid)),
+					 errdetail("To restore its rows, pg_restore -t must also name the shards."),
+					 errhint("To avoid this, undo the change and apply it to the table instead.")));
+	}
+}
+
+/* ---- marks ---- */
+
+/*
+ * The sum of a shard's marks is the number of extra copies of its dependency on the table. They mean
+ * nothing to PostgreSQL, are not dumped, and go when the shard is dropped or detached.
+ */
+static bool has_mark(Oid shard, Oid table, ShardMark mark)
+{
+	SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, shard);
+	int count = 0;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+		count += ((Form_pg_depend) GETSTRUCT(row))->refobjid == table;
+	catalog_scan_end(scan);
+	return count > 0 && ((count - 1) & mark) != 0;
+}
+
+void named_shards_mark(const RangeVar *name, ShardMark mark)
+{
+	Oid shard = RangeVarGetRelid(name, NoLock, true);
+	Oid table = shard_tree_parent(shard);
+
+	if (!shard_tree_is_sharded(table) || !shard_tree_is_supported() || has_mark(shard, table, mark))
+		return;
+	for (int i = 0; i < (int) mark; i++)
+		recordDependencyOn(&(ObjectAddress){RelationRelationId, shard, 0},
+						   &(ObjectAddress){RelationRelationId, table, 0}, DEPENDENCY_AUTO);
+	CommandCounterIncrement();
+}
+
+bool named_shards_were_attached(Oid table)
+{
+	ListCell *cell;
+
+	foreach (cell, find_inheritance_children(table, NoLock))
+		if (has_mark(lfirst_oid(cell), table, SHARD_ATTACHED))
+			return true;
+	return !shard_tree_is_supported();
+}
