@@ -167,6 +167,95 @@ def pg_upgrade_fails_its_check_until_the_server_has_left(_):
         c.leave_broken("the server has left the cluster")
 
 
+@long_test
+def sessions_keep_their_last_sequence_values(_):
+    last = "SELECT lastval(), currval('t_id_seq')"
+    with Cluster(nodes=1, initialize=False) as c:
+        c.execute(1, "CREATE DATABASE shop")
+        with c.connect(1, timeout=120) as admin, c.connect(1, database="shop") as session:
+            def insert():
+                return session.execute("INSERT INTO t DEFAULT VALUES RETURNING id, id")
+            session.execute("CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, n int)")
+            drawn = insert()
+            admin.execute("SELECT nodedb.init_cluster(scope => 'server')")
+            equal(session.execute(last), drawn)
+            drawn = insert()
+            admin.execute("SELECT nodedb.leave_cluster()")
+            equal(session.execute(last), drawn)
+            admin.execute("DROP EXTENSION nodedb")
+            equal(session.execute("SELECT setval('t_id_seq', 5000); " + last), [("5000", "5000")])
+            session.execute("COPY t (n) FROM PROGRAM 'echo 1'")
+            equal(session.execute(last), [("5001", "5001")])
+            drawn = insert()
+            equal(session.execute(last), drawn)
+        c.leave_broken("the server has left the cluster and dropped the extension")
+
+
+@long_test
+def node_without_a_cluster_leaves_by_force(_):
+    with Cluster(nodes=2, conf=["nodedb.schema_wait = 60000"]) as c:
+        c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")
+        c.wait_caught_up()
+        fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster(force => true)")
+        c.stop(1)
+        poll("the lost connection", lambda: c.value(
+            2, "SELECT NOT connected FROM nodedb.nodes WHERE NOT is_self",
+            consistency="local") == "t")
+        with c.connect(2, consistency="local") as session:
+            session.execute("SET nodedb.commit_timeout = '1s'")
+            assert "force" in fails("55000", session.execute, "SELECT nodedb.leave_cluster()").hint
+            session.execute("SELECT nodedb.leave_cluster(force => true)")
+        c.execute(2, "DROP EXTENSION nodedb; INSERT INTO t DEFAULT VALUES")
+        equal(c.value(2, "SELECT count(*) FROM t"), "2")
+
+
+def run_example(server, example, addresses, token):
+    """Run an example of docs/install.md on this server, and return what it printed."""
+    text, shown = "\n".join(example.lines), example.output or "..."
+    for documented, real in addresses.items():
+        text, shown = text.replace(documented, real), shown.replace(documented + ":6543", real)
+    command = [BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", "-", "nodedb"]
+    if text.startswith("sudo"):
+        command, text = ["bash", "-e"], text.replace("sudo -u postgres ", "")
+    done = subprocess.run(
+        command, input=text, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        env=cli.environment(PATH=BIN + ":" + os.environ["PATH"], PGHOST=server.host,
+                            PGPORT=str(server.port), PGUSER="postgres", NODEDB_TOKEN=token))
+    assert done.returncode == 0 and manual.output_matches(shown, done.stdout), done.stdout
+    return done.stdout
+
+
+@long_test
+def examples_of_the_manual(_):
+    """A plain server with data becomes three nodes, and then a plain server again."""
+    page = "docs/install.md"
+    with Cluster(nodes=0, initialize=False, tidy="as the page shows them") as c:
+        first, *others = servers = [cli.plain_server(c) for _ in range(3)]
+        addresses = {"10.0.0.%d" % server.number: cli.address(server) for server in servers}
+        c.execute(1, "CREATE DATABASE shop", database="postgres")
+        c.execute(1, "CREATE UNLOGGED TABLE cache AS SELECT 1; ANALYZE cache", database="shop")
+
+        (setting,), (check, _restart) = manual.blocks(page, "Load the library")
+        for server in servers:
+            server.configure(setting)
+            cli.nodedb(server, check.split()[-1], status=1, says="Restart the server")
+            c.restart(server.number)
+        for example in manual.examples(page, "Prepare a server that has data",
+                                       "Create the cluster"):
+            printed = run_example(first, example, addresses, "")
+        token, = re.findall(r"ndb1\S+", printed)
+        for server, example in zip(others, manual.examples(page, "Join the other servers"),
+                                   strict=True):
+            run_example(server, example, addresses, token)
+        c.execute(3, "INSERT INTO cache VALUES (2)", database="shop")
+        poll("three working nodes", lambda: cli.nodedb(first, "status").stdout.count(
+            " working ") == 3)
+        for example in manual.examples(page, "Check the cluster", "Leave a cluster"):
+            run_example(first, example, addresses, token)
+        equal(methods(c, 1, "shop"), [("heap",)])
+        equal(c.value(1, "SELECT count(*) FROM cache", database="shop"), "2")
+
+
 @test
 def report_and_refusals(c):
     c.execute(1, """
@@ -404,95 +493,6 @@ def each_step_resumes_after_a_kill(c):
     with Writers(c):
         equal([methods(c, 1, database) for database in DATABASES], [[("heap",)]] * 2)
     c.leave_broken("the servers have left the cluster and dropped the extension")
-
-
-@long_test
-def sessions_keep_their_last_sequence_values(_):
-    last = "SELECT lastval(), currval('t_id_seq')"
-    with Cluster(nodes=1, initialize=False) as c:
-        c.execute(1, "CREATE DATABASE shop")
-        with c.connect(1, timeout=120) as admin, c.connect(1, database="shop") as session:
-            def insert():
-                return session.execute("INSERT INTO t DEFAULT VALUES RETURNING id, id")
-            session.execute("CREATE TABLE t (id int GENERATED ALWAYS AS IDENTITY, n int)")
-            drawn = insert()
-            admin.execute("SELECT nodedb.init_cluster(scope => 'server')")
-            equal(session.execute(last), drawn)
-            drawn = insert()
-            admin.execute("SELECT nodedb.leave_cluster()")
-            equal(session.execute(last), drawn)
-            admin.execute("DROP EXTENSION nodedb")
-            equal(session.execute("SELECT setval('t_id_seq', 5000); " + last), [("5000", "5000")])
-            session.execute("COPY t (n) FROM PROGRAM 'echo 1'")
-            equal(session.execute(last), [("5001", "5001")])
-            drawn = insert()
-            equal(session.execute(last), drawn)
-        c.leave_broken("the server has left the cluster and dropped the extension")
-
-
-@long_test
-def node_without_a_cluster_leaves_by_force(_):
-    with Cluster(nodes=2, conf=["nodedb.schema_wait = 60000"]) as c:
-        c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t DEFAULT VALUES")
-        c.wait_caught_up()
-        fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster(force => true)")
-        c.stop(1)
-        poll("the lost connection", lambda: c.value(
-            2, "SELECT NOT connected FROM nodedb.nodes WHERE NOT is_self",
-            consistency="local") == "t")
-        with c.connect(2, consistency="local") as session:
-            session.execute("SET nodedb.commit_timeout = '1s'")
-            assert "force" in fails("55000", session.execute, "SELECT nodedb.leave_cluster()").hint
-            session.execute("SELECT nodedb.leave_cluster(force => true)")
-        c.execute(2, "DROP EXTENSION nodedb; INSERT INTO t DEFAULT VALUES")
-        equal(c.value(2, "SELECT count(*) FROM t"), "2")
-
-
-def run_example(server, example, addresses, token):
-    """Run an example of docs/install.md on this server, and return what it printed."""
-    text, shown = "\n".join(example.lines), example.output or "..."
-    for documented, real in addresses.items():
-        text, shown = text.replace(documented, real), shown.replace(documented + ":6543", real)
-    command = [BIN + "/psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", "-", "nodedb"]
-    if text.startswith("sudo"):
-        command, text = ["bash", "-e"], text.replace("sudo -u postgres ", "")
-    done = subprocess.run(
-        command, input=text, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-        env=cli.environment(PATH=BIN + ":" + os.environ["PATH"], PGHOST=server.host,
-                            PGPORT=str(server.port), PGUSER="postgres", NODEDB_TOKEN=token))
-    assert done.returncode == 0 and manual.output_matches(shown, done.stdout), done.stdout
-    return done.stdout
-
-
-@long_test
-def examples_of_the_manual(_):
-    """A plain server with data becomes three nodes, and then a plain server again."""
-    page = "docs/install.md"
-    with Cluster(nodes=0, initialize=False, tidy="as the page shows them") as c:
-        first, *others = servers = [cli.plain_server(c) for _ in range(3)]
-        addresses = {"10.0.0.%d" % server.number: cli.address(server) for server in servers}
-        c.execute(1, "CREATE DATABASE shop", database="postgres")
-        c.execute(1, "CREATE UNLOGGED TABLE cache AS SELECT 1; ANALYZE cache", database="shop")
-
-        (setting,), (check, _restart) = manual.blocks(page, "Load the library")
-        for server in servers:
-            server.configure(setting)
-            cli.nodedb(server, check.split()[-1], status=1, says="Restart the server")
-            c.restart(server.number)
-        for example in manual.examples(page, "Prepare a server that has data",
-                                       "Create the cluster"):
-            printed = run_example(first, example, addresses, "")
-        token, = re.findall(r"ndb1\S+", printed)
-        for server, example in zip(others, manual.examples(page, "Join the other servers"),
-                                   strict=True):
-            run_example(server, example, addresses, token)
-        c.execute(3, "INSERT INTO cache VALUES (2)", database="shop")
-        poll("three working nodes", lambda: cli.nodedb(first, "status").stdout.count(
-            " working ") == 3)
-        for example in manual.examples(page, "Check the cluster", "Leave a cluster"):
-            run_example(first, example, addresses, token)
-        equal(methods(c, 1, "shop"), [("heap",)])
-        equal(c.value(1, "SELECT count(*) FROM cache", database="shop"), "2")
 
 
 main()
