@@ -292,7 +292,11 @@ def large_update_waits_and_is_waited_for(c):
         holder = s.on(2, f"BEGIN; UPDATE large SET n = 10 WHERE id = {rows}")
         bulk = s.on(1, "BEGIN" if LONG else "BEGIN; SET nodedb.bulk_keys = 1000")
         bulk.connection.send("UPDATE large SET n = n + 1")
-        poll("the update to reach the row", lambda: bulk.is_waiting_for(holder), 20 * SECONDS)
+        size = "SELECT pg_relation_size('large') >> 24"
+        while not bulk.is_waiting_for(holder):
+            before = c.value(1, size)
+            poll("the update to advance", lambda: c.value(1, size) != before
+                 or bulk.is_waiting_for(holder), 3 * SECONDS, 0.5)
         holder.run("COMMIT")
         bulk.connection.result(20 * SECONDS)
         lock_bytes = int(bulk.run("SELECT total_bytes FROM pg_backend_memory_contexts"

@@ -46,7 +46,7 @@ class Recorder(threading.Thread):
 
     def __init__(self, port: int, own_port: int = 0) -> None:
         super().__init__(daemon=True)
-        self.port, self.recorded = port, b""
+        self.port, self.recorded = port, bytearray()
         self.listener = socket.create_server(("127.0.0.1", own_port))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.start()
@@ -57,7 +57,11 @@ class Recorder(threading.Thread):
             source = select.select([self.listener, *partner], [], [])[0][0]
             if source is self.listener:
                 near = source.accept()[0]
-                far = socket.create_connection(("127.0.0.1", self.port))
+                try:
+                    far = socket.create_connection(("127.0.0.1", self.port))
+                except ConnectionError:  # the node restarts after it has received a copy
+                    near.close()
+                    continue
                 partner.update({near: far, far: near})
             elif not self.relay(source, partner[source]):
                 partner.pop(partner[source]).close()

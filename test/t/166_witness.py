@@ -270,6 +270,13 @@ def truncate_without_node_2(c):
         1, "SELECT first_index FROM nodedb.groups WHERE group_id = 1")) > missed, 600)
 
 
+def pause_copies_of_node_2(c):
+    """Call this after the join, which needs a copy too."""
+    c.servers[2].configure("nodedb.stop_at = 'copy-ready'")
+    c.restart(2)
+    c.wait_ready()
+
+
 def fail_while_node_2_has_a_ready_copy(c, victim):
     poll("the copy to be ready", lambda: c.value(
         2, "SELECT pid FROM nodedb.stop_events", consistency="local"), 300)
@@ -280,7 +287,8 @@ def fail_while_node_2_has_a_ready_copy(c, victim):
 
 @long_test
 def copy_is_installed_although_the_witness_fails(_):
-    with Cluster(nodes=2, conf=SMALL_LOG + ["nodedb.stop_at = 'copy-ready'"]) as c:
+    with Cluster(nodes=2, conf=SMALL_LOG) as c:
+        pause_copies_of_node_2(c)
         c.drop_other_database(2)
         truncate_without_node_2(c)
         c.start(2)
@@ -291,7 +299,8 @@ def copy_is_installed_although_the_witness_fails(_):
 
 @long_test
 def copy_is_installed_although_its_donor_fails(_):
-    with Cluster(nodes=2, conf=["nodedb.stop_at = 'copy-ready'"]) as c:
+    with Cluster(nodes=2) as c:
+        pause_copies_of_node_2(c)
         c.add(witness=True)
         c.drop_other_database(2)
         c.execute(1, "CREATE TABLE t AS SELECT 1 AS id")

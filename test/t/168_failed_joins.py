@@ -67,6 +67,7 @@ def refusals_are_explained_and_forgotten_after_the_join(_: Cluster) -> None:
         error = fails("28000", c.join, node, None, "node1")
         equal("choose another name" in str(error), True, str(error))
         c.join(node)
+        c.wait_ready()
         for i in c:
             equal("last refused connection" in status(c, i), False, status(c, i))
         c.execute(1, "SELECT nodedb.remove_node($1)", node)
