@@ -220,10 +220,9 @@ CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
 -- Sharding such a table again must give the same shards. A command that suits a plain table must not
--- remove it from this list. So this ignores the marks of CLUSTER, the comments that PostgreSQL copies
--- to rebuilt indexes, and what release 0.6 did not pass on to the shards: schema, owner, row security,
--- tablespace, compression and REVOKE. The last three count as such if they were set on the table, all
--- shards differ from it alike, and no shard is marked as SHARD_ALTERED (src/pg/shards/as_table.h).
+-- remove it from this list. So this ignores the marks of CLUSTER, and the schema, owner and row security
+-- that release 0.6 did not pass on to the shards. It ignores one of the other "differences" if it was
+-- set on the table, all shards differ alike, and none has its ShardMark (src/pg/shards/as_table.h).
 CREATE FUNCTION whole_tables(patterns text[], only_table oid DEFAULT 0)
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -233,20 +232,36 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 	 LEFT JOIN pg_class toast ON toast.oid = s.reltoastrelid
 	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
 	 CROSS JOIN LATERAL (
-		SELECT array_agg(what ORDER BY what) AS differences, bool_and(is_set) AS are_set_on_table FROM (
-			SELECT s.reltablespace::text, t.reltablespace <> 0 WHERE s.reltablespace <> t.reltablespace
-			UNION ALL SELECT (attname, a.attcompression)::text, p.attcompression <> ''
+		SELECT array_agg(what ORDER BY what) AS differences, bool_and(is_set) AS are_set_on_table,
+			   bit_or(mark) AS marks FROM (
+			SELECT 2, s.reltablespace::text, t.reltablespace <> 0 WHERE s.reltablespace <> t.reltablespace
+			UNION ALL SELECT 2, s.relreplident::text, s.relreplident = 'i' AND t.relreplident <> 'd'
+				WHERE s.relreplident NOT IN ('d', t.relreplident)
+			UNION ALL SELECT 2, (attname, a.attcompression)::text, p.attcompression <> ''
 				FROM pg_attribute a JOIN pg_attribute p USING (attname)
 				WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND a.attcompression NOT IN ('', p.attcompression)
-			UNION ALL SELECT (h.inhparent, description)::text, true
-				FROM pg_index JOIN pg_inherits h ON h.inhrelid = indexrelid JOIN pg_description ON objoid = indexrelid
-				WHERE indrelid = s.oid
-			UNION ALL SELECT surplus::text, t.relacl IS NOT NULL
+			-- In release 0.6, ALTER TABLE ONLY left these unset on the shards.
+			UNION ALL SELECT 2, (attname, number)::text, bool_and(attrelid = t.oid)
+				FROM pg_attribute, unnest(ARRAY[
+					nullif(attstattarget, -1)::text,
+					nullif(attstorage, (SELECT typstorage FROM pg_type WHERE oid = atttypid))::text,
+					(SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
+					 WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, ''))]) WITH ORDINALITY property (value, number)
+				WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped AND value IS NOT NULL
+				GROUP BY attname, number, value HAVING count(*) = 1
+			-- PostgreSQL copies an index's comment to rebuilt parts, and moves an index without its parts.
+			UNION ALL SELECT 4, (p.oid, i.reltablespace, description)::text, true
+				FROM pg_index JOIN pg_inherits h ON h.inhrelid = indexrelid
+					 JOIN pg_class i ON i.oid = indexrelid JOIN pg_class p ON p.oid = h.inhparent
+					 LEFT JOIN pg_description ON (classoid, objoid) = (s.tableoid, i.oid)
+				WHERE indrelid = s.oid AND (i.reltablespace <> p.reltablespace OR description <> coalesce(
+					(SELECT description FROM pg_description WHERE (classoid, objoid) = (s.tableoid, p.oid)), ''))
+			UNION ALL SELECT 2, surplus::text, t.relacl IS NOT NULL OR s.relnamespace <> t.relnamespace
 					OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl) FROM (
 				SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
 				WHERE grantee NOT IN (s.relowner, t.relowner)
 				EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl)) surplus
-		) difference (what, is_set)) own
+		) difference (mark, what, is_set)) own
 WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
@@ -254,22 +269,17 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
 	OR differences IS NOT NULL AND (NOT are_set_on_table OR (
-		SELECT count(*) > 2 FROM pg_depend WHERE (classid, objid, refobjid) = (s.tableoid, s.oid, t.oid)))
+		SELECT (count(*) - 1) & marks <> 0 FROM pg_depend WHERE (classid, objid, refobjid) = (s.tableoid, s.oid, t.oid)))
 	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
-	OR s.relreplident NOT IN ('d', t.relreplident)
 	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
 				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid) AND classid <> s.tableoid)))
 	OR EXISTS (SELECT FROM pg_opclass WHERE oid = ANY (partclass) AND NOT opcdefault
 			   AND opcnamespace <> 'nodedb'::regnamespace)
 	OR EXISTS (SELECT FROM pg_depend WHERE classid = s.tableoid AND objid IN (s.oid, t.oid) AND deptype = 'e')
-	OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped
-			   GROUP BY attname
-			   HAVING count(DISTINCT (attnotnull, attstattarget, attstorage, (
-						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
-						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
 				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
+					 OR a.attnotnull <> p.attnotnull
 					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
 	-- Everything that depends on the shard must have come from its table.
 	OR EXISTS (SELECT FROM pg_depend d

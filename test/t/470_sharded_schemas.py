@@ -203,11 +203,18 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
     with schema(c, "custom", SHOP, changes_shards=True) as p:
         p.shard("item")
         p.sharded.execute("GRANT SELECT ON item TO keeper; GRANT SELECT ON item_0 TO keeper")
+        p.sharded.execute("CREATE INDEX i ON item (v); COMMENT ON INDEX i IS 'copied';"
+                          " ALTER TABLE item ALTER v TYPE bigint; COMMENT ON INDEX i IS 'new'")
+        p.sharded.execute("SET LOCAL standard_conforming_strings = off;"
+                          r" CREATE TEMP TABLE path_1 (root text DEFAULT '\')")
         equal((p.sharded.value(whole), "pg_dump" in str(p.sharded.notices)), ("1", False))
         for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
                     "GRANT SELECT ON item_0 TO reader", "GRANT SELECT (v) ON item_0 TO reader",
                     "COMMENT ON TABLE item_0 IS 'x'", "CREATE POLICY p ON item_0",
                     "COMMENT ON INDEX item_0_pkey IS 'x'",
+                    "COMMENT ON INDEX item_0_pkey IS 'x'; COMMENT ON INDEX item_1_pkey IS 'x'",
+                    'ALTER TABLE item ALTER v SET DEFAULT 1; ALTER TABLE "custom"."item_0"'
+                    ' ALTER v DROP DEFAULT; ALTER TABLE "item_1" ALTER v DROP DEFAULT',
                     "GRANT DELETE ON custom.item_0, custom.item_1 TO reader",
                     *("ALTER TABLE item_0 " + change for change in (
                         "ADD CHECK (v > 0)", "ALTER v SET DEFAULT 1", "SET (fillfactor = 50)",
@@ -318,6 +325,8 @@ def indexes_with_long_names_are_built_in_parallel(c):
 def a_large_table_can_be_restored_in_batches(c):
     with open(os.path.dirname(__file__) + "/../../docs/migrating.md") as manual:
         program = re.search(r"awk '(.*?)'", manual.read(), re.S)[1].replace("100000", "100")
+    insert = "INSERT INTO log VALUES ('\nCOPY this" + "\n" * 200 + "');\n"
+    equal(subprocess.check_output(["awk", program], input=insert, text=True), insert)
     with schema(c, "large", "CREATE TABLE log AS SELECT 'COPY ' || repeat('x', 1500) line,"
                 " generate_series(1, 2000) t") as p:
         p.shard("log")

@@ -14,6 +14,11 @@ setup(nodes=1, programs=released.for_this_test(), conf=[released.PRELOAD],
       init_options="data_groups => 2")
 
 ON_THE_TABLE = {
+    "alone": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1, ALTER n SET STATISTICS 5,"
+             " ALTER v SET STORAGE MAIN",
+    "identified": "ALTER TABLE @ REPLICA IDENTITY USING INDEX @_pkey;"
+                  " SELECT nodedb.change_shard_count('@', 4); ALTER TABLE @ REPLICA IDENTITY FULL",
+    "indexed": "ALTER INDEX @_pkey SET TABLESPACE fast",
     "revoked": "GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; REVOKE DELETE ON @ FROM clerk",
     "defaulted": "REVOKE ALL ON @ FROM auditor",
     "retyped": "CREATE INDEX i ON @ (n); COMMENT ON INDEX i IS 'x';"
@@ -24,6 +29,7 @@ ON_THE_TABLE = {
     "unplaced": "SELECT nodedb.place_table('@', 1)",
 }
 ON_SHARDS = {
+    "tuned": "ALTER INDEX @_0_pkey SET TABLESPACE fast",
     "granted": "GRANT SELECT ON @_0 TO PUBLIC",
     "stored": "ALTER TABLE @_0 SET TABLESPACE fast; ALTER TABLE @_1 SET TABLESPACE fast",
 }

@@ -44,11 +44,12 @@ typedef enum ShardMark
 {
 	/* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
 	SHARD_ATTACHED = 1,
-	/* The shard differs from its table on purpose. nodedb.whole_tables() relies on this value. */
-	SHARD_ALTERED = 2
+	/* The shard differs from its table on purpose. nodedb.whole_tables() relies on these values. */
+	SHARD_ALTERED = 2,
+	SHARD_INDEX_ALTERED = 4
 } ShardMark;
 
-/* Does nothing unless the relation is a shard. */
+/* Does nothing unless the relation is a shard, or its index, which gives SHARD_INDEX_ALTERED. */
 extern void named_shards_mark(const RangeVar *name, ShardMark mark);
 extern bool named_shards_were_attached(Oid table);
 

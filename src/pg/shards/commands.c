@@ -277,15 +277,37 @@ static Oid find_indexed_table(const Node *stmt)
 	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
 }
 
-/* Returns the table if the command sets a property that release 0.6 did not pass on to shards. */
-static const RangeVar *find_storage_change(const Node *stmt)
+/* ---- properties that a command on the table can also leave different on its shards ---- */
+
+/* Sharding itself gives the shards the identity of their table. */
+static bool is_own_identity(const RangeVar *shard, const ReplicaIdentityStmt *identity)
 {
+	FormData_pg_class table;
+
+	return nodedb_pg_class(shard_tree_parent(RangeVarGetRelid(shard, NoLock, true)), &table) &&
+		   table.relreplident != identity->identity_type;
+}
+
+/* Returns the table or index if the command sets such a property. */
+static const RangeVar *find_property_change(const Node *stmt)
+{
+	const AlterTableStmt *alter = (AlterTableStmt *) stmt;
+	const CommentStmt *comment = (CommentStmt *) stmt;
 	ListCell *cell;
 
-	foreach (cell, IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->cmds : NIL)
-		if (lfirst_node(AlterTableCmd, cell)->subtype == AT_SetCompression ||
-			lfirst_node(AlterTableCmd, cell)->subtype == AT_SetTableSpace)
-			return ((AlterTableStmt *) stmt)->relation;
+	if (IsA(stmt, CommentStmt) && comment->objtype == OBJECT_INDEX && comment->comment != NULL)
+		return makeRangeVarFromNameList((List *) comment->object);
+	foreach (cell, IsA(stmt, AlterTableStmt) ? alter->cmds : NIL)
+	{
+		const AlterTableCmd *cmd = lfirst(cell);
+
+		if (cmd->subtype == AT_SetCompression || cmd->subtype == AT_SetTableSpace ||
+			cmd->subtype == AT_ColumnDefault || cmd->subtype == AT_SetStatistics ||
+			cmd->subtype == AT_SetStorage ||
+			(cmd->subtype == AT_ReplicaIdentity &&
+			 is_own_identity(alter->relation, (ReplicaIdentityStmt *) cmd->def)))
+			return alter->relation;
+	}
 	return NULL;
 }
 
@@ -295,7 +317,7 @@ void shard_commands_utility(UtilityCall *call)
 	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 	Oid indexed = find_indexed_table(stmt);
-	const RangeVar *changed = find_storage_change(stmt);
+	const RangeVar *changed = find_property_change(stmt);
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 

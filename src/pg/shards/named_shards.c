@@ -19,12 +19,14 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
-#include "common/keywords.h"
 #include "miscadmin.h"
-#include "parser/scanner.h"
+#include "parser/scansup.h"
 #include "utils/lsyscache.h"
 
-#define TOKEN_IDENTIFIER 258 /* see parser/scanner.h */
+static Oid table_of(Oid relid)
+{
+	return get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true) : relid;
+}
 
 /* ---- the warning ---- */
 
@@ -42,33 +44,56 @@ static Oid find_parent(const char *schema, const char *name)
 	Oid relid = schema != NULL ? get_relname_relid(name, get_namespace_oid(schema, true))
 							   : RelnameGetRelid(name);
 
-	return shard_tree_parent(get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true)
-																	 : relid);
+	return shard_tree_parent(table_of(relid));
 }
 
+/* Advances past one name, or past one other character, for which it returns an empty string. */
+static char *read_name(const char **text)
+{
+	const char *at = *text;
+	StringInfoData name;
+
+	if (*at != '"')
+	{
+		int length = 0;
+
+		while (isalnum((unsigned char) at[length]) || IS_HIGHBIT_SET(at[length]) ||
+			   at[length] == '_' || at[length] == '$')
+			length++;
+		*text += Max(length, 1);
+		return downcase_truncate_identifier(at, length, false);
+	}
+	initStringInfo(&name);
+	for (at++; *at != '\0'; at++)
+	{
+		if (*at == '"' && *++at != '"')
+			break;
+		appendStringInfoChar(&name, *at);
+	}
+	*text = at;
+	truncate_identifier(name.data, name.len, false);
+	return name.data;
+}
+
+/* PostgreSQL's scanner would repeat its notices, and fail if a setting has changed since parsing. */
 static List *find_sharded_tables(const char *text)
 {
-	core_yy_extra_type extra;
-	core_yyscan_t scanner = scanner_init(text, &extra, &ScanKeywords, ScanKeywordTokens);
-	core_YYSTYPE value = {.str = NULL};
 	const char *schema = NULL;
-	const char *word = NULL;
 	List *tables = NIL;
-	YYLTYPE position;
-	int token;
 
-	extra.escape_string_warning = false;
-	while ((token = core_yylex(&value, &position, scanner)) != 0)
+	while (*text != '\0')
 	{
-		Oid parent = token == TOKEN_IDENTIFIER ? find_parent(schema, value.str) : InvalidOid;
+		char *name = read_name(&text);
+		Oid parent = has_shard_number(name) ? find_parent(schema, name) : InvalidOid;
 
 		if (OidIsValid(parent) && !list_member_oid(tables, parent) && shard_tree_is_sharded(parent))
 			tables = lappend_oid(tables, parent);
-		schema = token == '.' ? word : NULL;
-		/* A schema may be named like a keyword, whose tokens follow all others. */
-		word = token == TOKEN_IDENTIFIER || token >= ScanKeywordTokens[0] ? value.keyword : NULL;
+		schema = *text == '.' ? name : NULL;
+		if (schema != NULL)
+			text++;
+		else
+			pfree(name);
 	}
-	scanner_finish(scanner);
 	return tables;
 }
 
@@ -125,9 +150,12 @@ static bool has_mark(Oid shard, Oid table, ShardMark mark)
 
 void named_shards_mark(const RangeVar *name, ShardMark mark)
 {
-	Oid shard = RangeVarGetRelid(name, NoLock, true);
+	Oid relid = RangeVarGetRelid(name, NoLock, true);
+	Oid shard = table_of(relid);
 	Oid table = shard_tree_parent(shard);
 
+	if (shard != relid)
+		mark = SHARD_INDEX_ALTERED;
 	if (!shard_tree_is_sharded(table) || !shard_tree_is_supported() || has_mark(shard, table, mark))
 		return;
 	for (int i = 0; i < (int) mark; i++)
