@@ -10,6 +10,7 @@ Invariants:
    A cluster of an earlier release has that release's defaults.
 """
 import glob
+import os
 
 import agreement
 import cluster
@@ -93,6 +94,17 @@ class Cluster(cluster.Cluster):
         # A test may have removed a server from self.servers.
         self._watcher.check(sorted({server.log for server in self.servers.values()}
                                    | set(glob.glob(self.dir + "/node*/log"))))
+
+    def show_logs(self):
+        for i in self:
+            if os.path.exists(self.servers[i].log):
+                print("---- log of node %d, its end ----" % i, *self.log(i).splitlines()[-60:],
+                      sep="\n")
+
+    def __exit__(self, failure, *_):
+        if failure:
+            self.show_logs()
+        self.down()
 
     def down(self):
         try:

@@ -267,8 +267,5 @@ def _run(function, cluster, is_last):
 
 
 def _show_logs(cluster):
-	for i in cluster or ():
-		try:
-			print("---- log of node %d, its end ----\n%s" % (i, "\n".join(cluster.log(i).splitlines()[-60:])))
-		except OSError:
-			pass
+	if cluster:
+		cluster.show_logs()

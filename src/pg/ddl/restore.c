@@ -289,7 +289,7 @@ static bool drops_only_nodedb(DropStmt *stmt)
 
 static bool is_named_nodedb(const Node *name)
 {
-	return strcmp(strVal(name), "nodedb") == 0;
+	return strcmp(((const String *) name)->sval, "nodedb") == 0;
 }
 
 /*

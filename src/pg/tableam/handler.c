@@ -69,7 +69,7 @@ static double index_build_range_scan(Relation table_rel, Relation index_rel, Ind
 	SwappedRelation self = {table_rel, swapped};
 	double		tuples = 0;
 	/* BRIN also scans a range to summarize it, and amcheck brings a scan of its own. */
-	bool		is_build = numblocks == InvalidBlockNumber && (scan == NULL || scan->rs_parallel != NULL);
+	volatile bool is_build = numblocks == InvalidBlockNumber && (scan == NULL || scan->rs_parallel != NULL);
 	BuildScan	build = {index_info, callback, callback_state};
 	struct DigestedBuild *digested;
 	bool		is_watched;
