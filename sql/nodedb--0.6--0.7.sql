@@ -219,10 +219,9 @@ GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
--- Sharding such a table again must give the same shards. A command that suits a plain table must not
--- remove it from this list. So this ignores the marks of CLUSTER, and the schema, owner and row security
--- that release 0.6 did not pass on to the shards. It ignores one of the other "differences" if it was
--- set on the table, all shards differ alike, and none has its ShardMark (src/pg/shards/as_table.h).
+-- Sharding such a table again must give the same shards, so that a dump loses nothing. This ignores
+-- only the marks of CLUSTER, and the schema, owner and row security that release 0.6 did not pass on
+-- to the shards.
 CREATE FUNCTION whole_tables(patterns text[], only_table oid DEFAULT 0)
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -231,55 +230,34 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 	 JOIN pg_inherits ON inhparent = t.oid JOIN pg_class s ON s.oid = inhrelid
 	 LEFT JOIN pg_class toast ON toast.oid = s.reltoastrelid
 	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
-	 CROSS JOIN LATERAL (
-		SELECT array_agg(what ORDER BY what) AS differences, bool_and(is_set) AS are_set_on_table,
-			   bit_or(mark) AS marks FROM (
-			SELECT 2, s.reltablespace::text, t.reltablespace <> 0 WHERE s.reltablespace <> t.reltablespace
-			UNION ALL SELECT 2, s.relreplident::text, s.relreplident = 'i' AND t.relreplident <> 'd'
-				WHERE s.relreplident NOT IN ('d', t.relreplident)
-			UNION ALL SELECT 2, (attname, a.attcompression)::text, p.attcompression <> ''
-				FROM pg_attribute a JOIN pg_attribute p USING (attname)
-				WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND a.attcompression NOT IN ('', p.attcompression)
-			-- In release 0.6, ALTER TABLE ONLY left these unset on the shards.
-			UNION ALL SELECT 2, (attname, number)::text, bool_and(attrelid = t.oid)
-				FROM pg_attribute, unnest(ARRAY[
-					nullif(attstattarget, -1)::text,
-					nullif(attstorage, (SELECT typstorage FROM pg_type WHERE oid = atttypid))::text,
-					(SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
-					 WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, ''))]) WITH ORDINALITY property (value, number)
-				WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped AND value IS NOT NULL
-				GROUP BY attname, number, value HAVING count(*) = 1
-			-- PostgreSQL copies an index's comment to rebuilt parts, and moves an index without its parts.
-			UNION ALL SELECT 4, (p.oid, i.reltablespace, description)::text, true
-				FROM pg_index JOIN pg_inherits h ON h.inhrelid = indexrelid
-					 JOIN pg_class i ON i.oid = indexrelid JOIN pg_class p ON p.oid = h.inhparent
-					 LEFT JOIN pg_description ON (classoid, objoid) = (s.tableoid, i.oid)
-				WHERE indrelid = s.oid AND (i.reltablespace <> p.reltablespace OR description <> coalesce(
-					(SELECT description FROM pg_description WHERE (classoid, objoid) = (s.tableoid, p.oid)), ''))
-			UNION ALL SELECT 2, surplus::text, t.relacl IS NOT NULL OR s.relnamespace <> t.relnamespace
-					OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl) FROM (
-				SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
-				WHERE grantee NOT IN (s.relowner, t.relowner)
-				EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl)) surplus
-		) difference (mark, what, is_set)) own
 WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
-   AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions, differences)::text) = 1
+   AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions, ARRAY(
+	SELECT i.reltablespace FROM pg_index JOIN pg_class i ON i.oid = indexrelid
+	WHERE indrelid = s.oid AND i.relispartition AND i.reltablespace <> 0 ORDER BY 1))::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
-	OR differences IS NOT NULL AND (NOT are_set_on_table OR (
-		SELECT (count(*) - 1) & marks <> 0 FROM pg_depend WHERE (classid, objid, refobjid) = (s.tableoid, s.oid, t.oid)))
-	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
+	OR s.reltablespace <> t.reltablespace OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
+	OR s.relreplident NOT IN ('d', t.relreplident)
+	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
+			   WHERE grantee NOT IN (s.relowner, t.relowner)
+			   EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl))
 	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
-				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid) AND classid <> s.tableoid)))
+				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid)
+				UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = s.oid)))
 	OR EXISTS (SELECT FROM pg_opclass WHERE oid = ANY (partclass) AND NOT opcdefault
 			   AND opcnamespace <> 'nodedb'::regnamespace)
 	OR EXISTS (SELECT FROM pg_depend WHERE classid = s.tableoid AND objid IN (s.oid, t.oid) AND deptype = 'e')
+	OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped
+			   GROUP BY attname
+			   HAVING count(DISTINCT (attnotnull, attstattarget, attstorage, (
+						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
+						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
 				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
-					 OR a.attnotnull <> p.attnotnull
+					 OR a.attcompression NOT IN ('', p.attcompression)
 					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
 	-- Everything that depends on the shard must have come from its table.
 	OR EXISTS (SELECT FROM pg_depend d
@@ -303,6 +281,30 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indisready AND NOT indisvalid)) $$;
 COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
 GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
+
+-- Under release 0.6, a rebuilt index left copies of its comment on the shards.
+DELETE FROM pg_catalog.pg_description
+	USING pg_catalog.pg_index JOIN pg_catalog.pg_inherits ON inhrelid = indexrelid
+	WHERE (classoid, objoid) = ('pg_catalog.pg_class'::regclass, indexrelid)
+		  AND description = pg_catalog.obj_description(inhparent, 'pg_class')
+		  AND shard_parent_name(indrelid) IS NOT NULL;
+
+-- Only their owner knows whether other differences are intended.
+DO $$
+DECLARE
+	altered text := string_agg(DISTINCT inhparent::regclass::text, ', ')
+		FROM pg_seclabel JOIN pg_inherits ON inhrelid = objoid
+		WHERE inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
+			  AND nodedb.shard_parent_name(objoid) IS NOT NULL;
+BEGIN
+	IF altered IS NOT NULL THEN
+		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(),
+			left(altered, 200) || CASE WHEN length(altered) > 200 THEN '... (see pg_dump -sv)' ELSE '' END
+			USING DETAIL = 'As before, pg_dump writes them as partitioned tables, so pg_restore -t must '
+						   'also name their shards.',
+				  HINT = 'If a command such as REVOKE has missed the shards under release 0.6, repeat it.';
+	END IF;
+END $$;
 
 -- Release 0.6 marked a table's NOT VALID checks as valid on its shards. Updating pg_class resets caches.
 WITH repaired AS (

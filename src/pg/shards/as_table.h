@@ -39,19 +39,9 @@ extern void shard_privileges_check_policies(Oid relid);
 /* Call the first before a client's command, and pass its result to the second afterward. */
 extern List *named_shards_find_tables(const UtilityCall *call);
 extern void named_shards_warn(const List *tables);
-
-typedef enum ShardMark
-{
-	/* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
-	SHARD_ATTACHED = 1,
-	/* The shard differs from its table on purpose. nodedb.whole_tables() relies on these values. */
-	SHARD_ALTERED = 2,
-	SHARD_INDEX_ALTERED = 4
-} ShardMark;
-
-/* Does nothing unless the relation is a shard, or its index, which gives SHARD_INDEX_ALTERED. */
-extern void named_shards_mark(const RangeVar *name, ShardMark mark);
-extern bool named_shards_were_attached(Oid table);
+/* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
+extern void named_shards_note_attached(Oid partition);
+extern bool named_shards_were_attached(Oid relid);
 
 /* ---- commands.c ---- */
 

@@ -21,6 +21,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "commands/comment.h"
 #include "commands/defrem.h"
 #include "commands/policy.h"
 #include "commands/tablecmds.h"
@@ -138,7 +139,7 @@ static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
 		((PartitionCmd *) cmd->def)->bound->strategy != PARTITION_STRATEGY_HASH)
 		return false;
 	run_instead(call, (Node *) stmt, call->context);
-	named_shards_mark(((PartitionCmd *) cmd->def)->name, SHARD_ATTACHED);
+	named_shards_note_attached(RangeVarGetRelid(((PartitionCmd *) cmd->def)->name, NoLock, true));
 	return true;
 }
 
@@ -277,38 +278,37 @@ static Oid find_indexed_table(const Node *stmt)
 	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
 }
 
-/* ---- properties that a command on the table can also leave different on its shards ---- */
+/* ---- comments on indexes ---- */
 
-/* Sharding itself gives the shards the identity of their table. */
-static bool is_own_identity(const RangeVar *shard, const ReplicaIdentityStmt *identity)
+static Oid find_retyped_table(const Node *stmt)
 {
-	FormData_pg_class table;
-
-	return nodedb_pg_class(shard_tree_parent(RangeVarGetRelid(shard, NoLock, true)), &table) &&
-		   table.relreplident != identity->identity_type;
-}
-
-/* Returns the table or index if the command sets such a property. */
-static const RangeVar *find_property_change(const Node *stmt)
-{
-	const AlterTableStmt *alter = (AlterTableStmt *) stmt;
-	const CommentStmt *comment = (CommentStmt *) stmt;
 	ListCell *cell;
 
-	if (IsA(stmt, CommentStmt) && comment->objtype == OBJECT_INDEX && comment->comment != NULL)
-		return makeRangeVarFromNameList((List *) comment->object);
-	foreach (cell, IsA(stmt, AlterTableStmt) ? alter->cmds : NIL)
-	{
-		const AlterTableCmd *cmd = lfirst(cell);
+	foreach (cell, IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->cmds : NIL)
+		if (lfirst_node(AlterTableCmd, cell)->subtype == AT_AlterColumnType)
+			return RangeVarGetRelid(((AlterTableStmt *) stmt)->relation, NoLock, true);
+	return InvalidOid;
+}
 
-		if (cmd->subtype == AT_SetCompression || cmd->subtype == AT_SetTableSpace ||
-			cmd->subtype == AT_ColumnDefault || cmd->subtype == AT_SetStatistics ||
-			cmd->subtype == AT_SetStorage ||
-			(cmd->subtype == AT_ReplicaIdentity &&
-			 is_own_identity(alter->relation, (ReplicaIdentityStmt *) cmd->def)))
-			return alter->relation;
+/* When PostgreSQL rebuilds an index, it may copy the comment to the shards, which then look altered. */
+static void remove_copied_comments(Oid relid)
+{
+	ListCell *index;
+	ListCell *part;
+
+	foreach (index, is_sharded(relid) ? ddl_shards_indexes(relid) : NIL)
+	{
+		const char *comment = GetComment(lfirst_oid(index), RelationRelationId, 0);
+
+		foreach (part, comment != NULL ? find_inheritance_children(lfirst_oid(index), NoLock) : NIL)
+		{
+			const char *copy = GetComment(lfirst_oid(part), RelationRelationId, 0);
+
+			if (copy != NULL && strcmp(copy, comment) == 0)
+				DeleteComments(lfirst_oid(part), RelationRelationId, 0);
+		}
 	}
-	return NULL;
+	CommandCounterIncrement();
 }
 
 void shard_commands_utility(UtilityCall *call)
@@ -317,7 +317,7 @@ void shard_commands_utility(UtilityCall *call)
 	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 	Oid indexed = find_indexed_table(stmt);
-	const RangeVar *changed = find_property_change(stmt);
+	Oid retyped = find_retyped_table(stmt);
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 
@@ -338,6 +338,6 @@ void shard_commands_utility(UtilityCall *call)
 		shard_privileges_follow_grant((GrantStmt *) stmt);
 	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, AccessShareLock) : NIL)
 		rename_truncated_indexes(lfirst_oid(cell), first);
-	if (changed != NULL)
-		named_shards_mark(changed, SHARD_ALTERED);
+	foreach (cell, OidIsValid(retyped) ? shard_tree_leaves(retyped) : NIL)
+		remove_copied_comments(lfirst_oid(cell));
 }

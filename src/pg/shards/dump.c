@@ -6,8 +6,7 @@
  *
  * Invariants:
  * 1. The merged tables are chosen once, under the dump's snapshot, when pg_dump lists the tables.
- * 2. A table is dumped as partitions only if its shards have been changed or selected by name, if
- *    ON ONLY has left them out, or if it has been added to an extension.
+ * 2. A table is dumped as partitions only if a shard differs from it, or is selected by name.
  * 3. A pattern selects or excludes a table with all its shards, unless it spells out a shard's name.
  */
 #include "catalog_view.h"
@@ -306,7 +305,8 @@ void shard_dump_check_locked(const LockStmt *stmt)
 			ereport(WARNING,
 					(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
 							get_rel_name(relid)),
-					 errdetail("A shard has been changed or selected by name."),
+					 errdetail(
+						 "A shard has objects or properties of its own, or was selected by name."),
 					 errhint("With pg_restore -t, also name the shards. To accept this, set "
 							 "nodedb.show_shards to on.")));
 	}

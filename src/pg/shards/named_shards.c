@@ -130,46 +130,31 @@ void named_shards_warn(const List *tables)
 	}
 }
 
-/* ---- marks ---- */
+/* ---- ATTACH PARTITION ---- */
 
-/*
- * The sum of a shard's marks is the number of extra copies of its dependency on the table. They mean
- * nothing to PostgreSQL, are not dumped, and go when the shard is dropped or detached.
- */
-static bool has_mark(Oid shard, Oid table, ShardMark mark)
+/* The note is a second copy of the shard's dependency, so it is not dumped and goes with the shard. */
+void named_shards_note_attached(Oid partition)
 {
-	SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, shard);
+	if (shard_tree_is_supported() && shard_tree_is_shard(partition))
+		recordDependencyOn(&(ObjectAddress){RelationRelationId, partition, 0},
+						   &(ObjectAddress){RelationRelationId, shard_tree_parent(partition), 0},
+						   DEPENDENCY_AUTO);
+}
+
+bool named_shards_were_attached(Oid relid)
+{
 	int count = 0;
-	HeapTuple row;
-
-	while ((row = systable_getnext(scan)) != NULL)
-		count += ((Form_pg_depend) GETSTRUCT(row))->refobjid == table;
-	catalog_scan_end(scan);
-	return count > 0 && ((count - 1) & mark) != 0;
-}
-
-void named_shards_mark(const RangeVar *name, ShardMark mark)
-{
-	Oid relid = RangeVarGetRelid(name, NoLock, true);
-	Oid shard = table_of(relid);
-	Oid table = shard_tree_parent(shard);
-
-	if (shard != relid)
-		mark = SHARD_INDEX_ALTERED;
-	if (!shard_tree_is_sharded(table) || !shard_tree_is_supported() || has_mark(shard, table, mark))
-		return;
-	for (int i = 0; i < (int) mark; i++)
-		recordDependencyOn(&(ObjectAddress){RelationRelationId, shard, 0},
-						   &(ObjectAddress){RelationRelationId, table, 0}, DEPENDENCY_AUTO);
-	CommandCounterIncrement();
-}
-
-bool named_shards_were_attached(Oid table)
-{
 	ListCell *cell;
 
-	foreach (cell, find_inheritance_children(table, NoLock))
-		if (has_mark(lfirst_oid(cell), table, SHARD_ATTACHED))
-			return true;
-	return !shard_tree_is_supported();
+	foreach (cell, find_inheritance_children(relid, NoLock))
+	{
+		SysScanDesc scan = catalog_scan_dependencies(RelationRelationId, lfirst_oid(cell));
+		HeapTuple row;
+
+		while ((row = systable_getnext(scan)) != NULL)
+			count += ((Form_pg_depend) GETSTRUCT(row))->refobjid == relid;
+		catalog_scan_end(scan);
+		count--;
+	}
+	return count > 0 || !shard_tree_is_supported();
 }

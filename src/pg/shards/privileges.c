@@ -197,11 +197,7 @@ void shard_privileges_follow_grant(const GrantStmt *stmt)
 		return;
 	CommandCounterIncrement();
 	foreach (cell, stmt->objects)
-	{
 		pass_to_shards(RangeVarGetRelid(lfirst(cell), NoLock, true), stmt);
-		if (stmt->is_grant)
-			named_shards_mark(lfirst(cell), SHARD_ALTERED);
-	}
 }
 
 /* Otherwise pg_dump --enable-row-security would succeed without any rows. */

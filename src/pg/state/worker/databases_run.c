@@ -8,6 +8,7 @@
 #include "worker_session.h"
 
 #include "access/xact.h"
+#include "commands/extension.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
@@ -42,7 +43,8 @@ static DatabaseCall *my_call = NULL;
 
 void databases_run_emit_log(ErrorData *error)
 {
-	if (error->elevel < ERROR || my_call == NULL)
+	/* The caller also gets the last warning of an extension script. */
+	if (error->elevel < (creating_extension ? WARNING : ERROR) || my_call == NULL)
 		return;
 	my_call->sqlerrcode = error->sqlerrcode;
 	strlcpy(my_call->message, error->message != NULL ? error->message : "", MESSAGE_BYTES);
@@ -89,15 +91,16 @@ static void terminate_worker(int code, Datum arg)
 	TerminateBackgroundWorker((BackgroundWorkerHandle *) DatumGetPointer(arg));
 }
 
-static void raise_call_error(const DatabaseCall *call, Oid database)
+static void report_result(const DatabaseCall *call, Oid database)
 {
 	if (call->sqlerrcode == 0)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("the worker for database %u exited without a result", database),
 						errhint("See the server log.")));
-	ereport(ERROR, (errcode(call->sqlerrcode), errmsg_internal("%s", call->message),
-					call->detail[0] != '\0' ? errdetail_internal("%s", call->detail) : 0,
-					call->hint[0] != '\0' ? errhint("%s", call->hint) : 0));
+	ereport(call->done ? WARNING : ERROR,
+			(errcode(call->sqlerrcode), errmsg_internal("%s", call->message),
+			 call->detail[0] != '\0' ? errdetail_internal("%s", call->detail) : 0,
+			 call->hint[0] != '\0' ? errhint("%s", call->hint) : 0));
 }
 
 void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
@@ -131,8 +134,8 @@ void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg)
 	if (result.done && size > 0)
 		memcpy(arg, call->arg, size);
 	dsm_detach(segment);
-	if (!result.done)
-		raise_call_error(&result, database);
+	if (!result.done || ERRCODE_TO_CATEGORY(result.sqlerrcode) == ERRCODE_WARNING)
+		report_result(&result, database);
 }
 
 void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size)
