@@ -219,9 +219,9 @@ GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
--- Sharding such a table again must give the same shards, so that a dump loses nothing. This ignores
--- only the marks of CLUSTER, and the schema, owner and row security that release 0.6 did not pass on
--- to the shards.
+-- A table is whole unless a shard has something in addition to it. This ignores the names, statistics
+-- targets and CLUSTER marks of the shards' indexes, and a schema, owner or tablespace that all shards
+-- share, because release 0.6 did not pass these on.
 CREATE FUNCTION whole_tables(patterns text[], only_table oid DEFAULT 0)
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -233,12 +233,12 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
-   AND count(DISTINCT (s.relnamespace, s.relowner, s.reloptions, toast.reloptions, ARRAY(
+   AND count(DISTINCT (s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, ARRAY(
 	SELECT i.reltablespace FROM pg_index JOIN pg_class i ON i.oid = indexrelid
 	WHERE indrelid = s.oid AND i.relispartition AND i.reltablespace <> 0 ORDER BY 1))::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
-	OR s.reltablespace <> t.reltablespace OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
+	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
 	OR s.relreplident NOT IN ('d', t.relreplident)
 	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
 			   WHERE grantee NOT IN (s.relowner, t.relowner)
@@ -294,15 +294,16 @@ DO $$
 DECLARE
 	altered text := string_agg(DISTINCT inhparent::regclass::text, ', ')
 		FROM pg_seclabel JOIN pg_inherits ON inhrelid = objoid
-		WHERE inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
+			 JOIN pg_class s ON s.oid = inhrelid JOIN pg_class t ON t.oid = inhparent
+		WHERE (inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
+			   OR (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner))
 			  AND nodedb.shard_parent_name(objoid) IS NOT NULL;
 BEGIN
 	IF altered IS NOT NULL THEN
-		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(),
-			left(altered, 200) || CASE WHEN length(altered) > 200 THEN '... (see pg_dump -sv)' ELSE '' END
-			USING DETAIL = 'As before, pg_dump writes them as partitioned tables, so pg_restore -t must '
-						   'also name their shards.',
-				  HINT = 'If a command such as REVOKE has missed the shards under release 0.6, repeat it.';
+		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(), altered
+			USING DETAIL = 'Unless only the schema or owner differs, pg_dump still writes them as partitioned '
+						   'tables, so pg_restore -t must also name their shards.',
+				  HINT = 'If a command such as SET SCHEMA or REVOKE has missed the shards under release 0.6, repeat it.';
 	END IF;
 END $$;
 

@@ -525,6 +525,7 @@ def sizes_are_those_of_a_replica_and_of_all_shards(c):
         session.execute("""COMMIT; BEGIN; SET LOCAL nodedb.default_data_group = 2;
             CREATE TABLE sized (id int PRIMARY KEY); INSERT INTO sized VALUES (1);
             ALTER TABLE summed_0 RENAME TO summed_first""")
+        equal("pg_dump" in session.notices.pop(), True)
         equal(session.execute("SELECT pg_relation_size('sized'), pg_indexes_size('sized'),"
                               " pg_relation_size('summed_first') > 0"), [("8192", "16384", "t")])
         session.execute("ROLLBACK")

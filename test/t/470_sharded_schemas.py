@@ -208,7 +208,7 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
         p.sharded.execute("SET LOCAL standard_conforming_strings = off;"
                           r" CREATE TEMP TABLE path_1 (root text DEFAULT '\')")
         equal((p.sharded.value(whole), "pg_dump" in str(p.sharded.notices)), ("1", False))
-        for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS TABLE item_0",
+        for sql in ("CREATE INDEX ON item_0 (v)", "CREATE VIEW v AS SELECT '\"' FROM item_0",
                     "GRANT SELECT ON item_0 TO reader", "GRANT SELECT (v) ON item_0 TO reader",
                     "COMMENT ON TABLE item_0 IS 'x'", "CREATE POLICY p ON item_0",
                     "COMMENT ON INDEX item_0_pkey IS 'x'",
@@ -255,6 +255,20 @@ def resharding_spares_the_altered_shards_of_other_tables(c):
         check_warns(p, "SELECT nodedb.change_shard_count('named', 4)", "keeps its shards")
         equal([len(p.sharded.execute(LAYOUT, table)) for table in tables], [4, 4, 4, 4, 2, 2, 2])
         p.run("TABLE old")
+
+
+@test
+def a_former_schema_or_owner_takes_no_shards_with_it(c):
+    with schema(c, "kept", SHOP + "; CREATE SCHEMA former") as p:
+        p.shard("item")
+        p.sharded.execute("CREATE ROLE former")
+        for leftover, cure, drop in (("SET SCHEMA former", "SET SCHEMA kept", "SCHEMA"),
+                                     ("OWNER TO former", "OWNER TO CURRENT_USER", "OWNED BY")):
+            p.sharded.execute(f"ALTER TABLE item_0 {leftover}; ALTER TABLE item_1 {leftover}")
+            for node in c:
+                fails("2BP01", c.execute, node, f"DROP {drop} former CASCADE")
+            p.sharded.execute(f"ALTER TABLE item {cure}; DROP {drop} former CASCADE")
+            p.run("TABLE item")
 
 
 @test

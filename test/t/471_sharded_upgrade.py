@@ -15,22 +15,22 @@ setup(nodes=1, scope="server", programs=released.for_this_test(), conf=[released
 
 WHOLE = {
     "indexed": "ALTER INDEX @_pkey SET TABLESPACE fast",
+    "moved": "ALTER TABLE @ SET TABLESPACE fast",
     "retyped": "CREATE INDEX i ON @ (n); COMMENT ON INDEX i IS 'x';"
                " ALTER TABLE @ ALTER n TYPE bigint",
-    "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY, OWNER TO clerk, REPLICA IDENTITY FULL",
+    "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL",
     "unplaced": "SELECT nodedb.place_table('@', 1)",
 }
 MISSED_THE_SHARDS = {
     "alone": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1",
     "revoked": "GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; REVOKE DELETE ON @ FROM clerk",
-    "moved": "ALTER TABLE @ SET TABLESPACE fast",
     "compressed": "ALTER TABLE @ ALTER v SET COMPRESSION pglz",
 }
 ON_SHARDS = {
     "tuned": "ALTER INDEX @_0_pkey SET TABLESPACE fast",
     "granted": "GRANT SELECT ON @_0, @_1 TO PUBLIC",
 }
-ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS}
+ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS, "sold": "ALTER TABLE @ OWNER TO clerk"}
 
 
 def check_restores(c, session, partitioned):
@@ -62,9 +62,9 @@ def the_update_names_the_tables_that_are_dumped_as_partitions(c):
     with c.connect(1) as home, c.connect(1, database="shop") as shop:
         home.execute("ALTER EXTENSION nodedb UPDATE")
         named = [table for table in ALL if "public." + table in str(home.notices)]
-        equal(named, [*MISSED_THE_SHARDS, *ON_SHARDS])
+        equal(named, [*MISSED_THE_SHARDS, *ON_SHARDS, "sold"])
         shop.execute("SELECT nodedb.place_table('unplaced', 1)")
-        check_restores(c, shop, named)
+        check_restores(c, shop, named[:-1])
         for table, command in MISSED_THE_SHARDS.items():
             shop.execute(command.replace("@", table))
         check_restores(c, shop, ON_SHARDS)

@@ -34,6 +34,7 @@ static const struct
 	{RelationRelationId, Anum_pg_class_relkind, CHAROID},
 	{RelationRelationId, Anum_pg_class_relhassubclass, BOOLOID},
 	{RelationRelationId, Anum_pg_class_relam, OIDOID},
+	{RelationRelationId, Anum_pg_class_reltablespace, OIDOID},
 	{RelationRelationId, Anum_pg_class_reltoastrelid, OIDOID},
 	{RelationRelationId, Anum_pg_class_reloptions, TEXTARRAYOID},
 	{SecLabelRelationId, Anum_pg_seclabel_objoid, OIDOID},

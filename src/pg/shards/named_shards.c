@@ -70,7 +70,7 @@ static char *read_name(const char **text)
 			break;
 		appendStringInfoChar(&name, *at);
 	}
-	*text = at;
+	*text = *at == '.' ? at : *text + 1; /* the quote may be in a string or comment */
 	truncate_identifier(name.data, name.len, false);
 	return name.data;
 }
@@ -104,7 +104,8 @@ List *named_shards_find_tables(const UtilityCall *call)
 	const char *text = call->source + Max(pstmt->stmt_location, 0);
 
 	if (is_internal || MyBackendType != B_BACKEND || restore_is_running() ||
-		GetCommandLogLevel(pstmt->utilityStmt) != LOGSTMT_DDL)
+		(GetCommandLogLevel(pstmt->utilityStmt) != LOGSTMT_DDL &&
+		 !IsA(pstmt->utilityStmt, ReindexStmt)))
 		return NIL;
 	if (pstmt->stmt_len > 0)
 		text = pnstrdup(text, pstmt->stmt_len);

@@ -1,6 +1,7 @@
 /*
  * statements.c: the forms of SQL that PostgreSQL treats differently on a partitioned table, and
- * that must keep working after a table is sharded: ONLY, COPY TO, and system columns in RETURNING.
+ * that must keep working after a table is sharded: ONLY, COPY TO, system columns in RETURNING,
+ * and dropping a schema or owner that the table has left.
  */
 #include "as_table.h"
 
@@ -10,9 +11,12 @@
 #include "shard_tree.h"
 #include "util/process_mode.h"
 
+#include "access/genam.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_seclabel.h"
 #include "commands/copy.h"
 #include "commands/extension.h"
@@ -21,6 +25,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
 #include "parser/scansup.h"
+#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
@@ -253,6 +258,51 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 											 get_relation_constraint_oid(relid, cmd->name, true)));
 }
 
+/* ---- DROP SCHEMA and DROP OWNED ---- */
+
+static List *list_sharded_tables(void)
+{
+	Relation catalog = table_open(PartitionedRelationId, AccessShareLock);
+	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	List *tables = NIL;
+	HeapTuple row;
+
+	while ((row = systable_getnext(scan)) != NULL)
+	{
+		Oid relid = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
+
+		if (shard_tree_is_sharded(relid))
+			tables = lappend_oid(tables, relid);
+	}
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return tables;
+}
+
+/* Release 0.6 left the shards behind when their table got another schema or owner. */
+static void drop_without_emptying_tables(UtilityCall *call)
+{
+	List *tables = list_sharded_tables();
+	ListCell *cell;
+
+	utility_next(call);
+	CommandCounterIncrement();
+	foreach (cell, tables)
+	{
+		Oid relid = lfirst_oid(cell);
+
+		/* Dropping a shard locks its table. Other sessions may be changing the remaining tables. */
+		if (CheckRelationOidLockedByMe(relid, AccessExclusiveLock, false) &&
+			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE && !shard_tree_is_sharded(relid))
+			ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+							errmsg("cannot drop the shards of table \"%s\" without the table",
+								   get_rel_name(relid)),
+							errdetail("They hold its rows, but have another schema or owner."),
+							errhint("Repeat ALTER TABLE with SET SCHEMA or OWNER TO, which moves "
+									"the shards too.")));
+	}
+}
+
 void shard_statements_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
@@ -284,6 +334,12 @@ void shard_statements_utility(UtilityCall *call)
 	{
 		if (IsA(stmt, SecLabelStmt) && shard_dump_restore_label((SecLabelStmt *) stmt))
 			return;
+		if (IsA(stmt, DropOwnedStmt) ||
+			(IsA(stmt, DropStmt) && ((DropStmt *) stmt)->removeType == OBJECT_SCHEMA))
+		{
+			drop_without_emptying_tables(call);
+			return;
+		}
 		if (IsA(stmt, IndexStmt))
 			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)

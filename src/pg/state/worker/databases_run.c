@@ -9,6 +9,7 @@
 
 #include "access/xact.h"
 #include "commands/extension.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
@@ -31,7 +32,7 @@ typedef struct DatabaseCall
 	Size session_at; /* the offset from `arg` of the caller's description, which may be empty */
 	bool done;		 /* worker, like the following fields */
 	int sqlerrcode;
-	char message[MESSAGE_BYTES];
+	char message[16 * MESSAGE_BYTES]; /* may list tables */
 	char detail[MESSAGE_BYTES];
 	char hint[MESSAGE_BYTES];
 	uint64 arg[FLEXIBLE_ARRAY_MEMBER];
@@ -43,11 +44,14 @@ static DatabaseCall *my_call = NULL;
 
 void databases_run_emit_log(ErrorData *error)
 {
+	const char *message = error->message != NULL ? error->message : "";
+
 	/* The caller also gets the last warning of an extension script. */
 	if (error->elevel < (creating_extension ? WARNING : ERROR) || my_call == NULL)
 		return;
 	my_call->sqlerrcode = error->sqlerrcode;
-	strlcpy(my_call->message, error->message != NULL ? error->message : "", MESSAGE_BYTES);
+	strlcpy(my_call->message, message,
+			pg_mbcliplen(message, (int) strlen(message), sizeof(my_call->message) - 1) + 1);
 	strlcpy(my_call->detail, error->detail != NULL ? error->detail : "", MESSAGE_BYTES);
 	strlcpy(my_call->hint, error->hint != NULL ? error->hint : "", MESSAGE_BYTES);
 }
