@@ -293,11 +293,12 @@ DELETE FROM pg_catalog.pg_description
 DO $$
 DECLARE
 	altered text := string_agg(DISTINCT inhparent::regclass::text, ', ')
-		FROM pg_seclabel JOIN pg_inherits ON inhrelid = objoid
+		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
 			 JOIN pg_class s ON s.oid = inhrelid JOIN pg_class t ON t.oid = inhparent
-		WHERE (inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
-			   OR (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner))
-			  AND nodedb.shard_parent_name(objoid) IS NOT NULL;
+			 JOIN pg_am a ON a.oid = s.relam AND amname = 'nodedb'
+		WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner) AND s.relname ~ '_[0-9]+$'
+			  OR inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
+				 AND nodedb.shard_parent_name(s.oid) IS NOT NULL;
 BEGIN
 	IF altered IS NOT NULL THEN
 		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(), altered

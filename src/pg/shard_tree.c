@@ -90,6 +90,19 @@ bool shard_tree_is_sharded(Oid relid)
 	return is_placed && uncovered < 0.5 / PG_INT32_MAX;
 }
 
+List *shard_tree_possible_shards(Oid relid)
+{
+	List *partitions =
+		hash_partition_column(relid) > 0 ? find_inheritance_children(relid, NoLock) : NIL;
+	ListCell *cell;
+
+	foreach (cell, partitions)
+		if (nodedb_relid_is_distributed(lfirst_oid(cell)) &&
+			modulus_of_shard(lfirst_oid(cell)) != 0)
+			return partitions;
+	return NIL;
+}
+
 bool shard_tree_is_shard(Oid relid)
 {
 	return shard_tree_is_sharded(shard_tree_parent(relid));

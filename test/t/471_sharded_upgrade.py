@@ -7,7 +7,7 @@ import sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.realpath(__file__)), "..", "lib"))
 os.environ["NODEDB_RELEASED"] = "0.6"
 import released  # noqa: E402
-from harness import equal, long_program, main, setup, test  # noqa: E402
+from harness import equal, fails, long_program, main, setup, test  # noqa: E402
 
 long_program()
 setup(nodes=1, scope="server", programs=released.for_this_test(), conf=[released.PRELOAD],
@@ -19,7 +19,6 @@ WHOLE = {
     "retyped": "CREATE INDEX i ON @ (n); COMMENT ON INDEX i IS 'x';"
                " ALTER TABLE @ ALTER n TYPE bigint",
     "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL",
-    "unplaced": "SELECT nodedb.place_table('@', 1)",
 }
 MISSED_THE_SHARDS = {
     "alone": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1",
@@ -55,6 +54,9 @@ def the_update_names_the_tables_that_are_dumped_as_partitions(c):
             old.execute(f"INSERT INTO {table} SELECT generate_series(1, 9)")
             old.execute(f"SELECT nodedb.create_distributed_table('{table}', 't', 2)")
             old.execute(command.replace("@", table))
+        old.execute("CREATE SCHEMA former; CREATE TABLE former.unlabeled AS SELECT 1 t")
+        old.execute("SELECT nodedb.create_distributed_table('former.unlabeled', 't', 1)")
+        old.execute("ALTER TABLE former.unlabeled SET SCHEMA public")
     c.stop(1)
     c.servers[1].programs = released.BIN
     c.start(1)
@@ -63,7 +65,11 @@ def the_update_names_the_tables_that_are_dumped_as_partitions(c):
         home.execute("ALTER EXTENSION nodedb UPDATE")
         named = [table for table in ALL if "public." + table in str(home.notices)]
         equal(named, [*MISSED_THE_SHARDS, *ON_SHARDS, "sold"])
-        shop.execute("SELECT nodedb.place_table('unplaced', 1)")
+        equal("public.unlabeled" in str(home.notices), True)
+        fails("2BP01", shop.execute, "DROP SCHEMA former CASCADE")
+        shop.execute("SELECT nodedb.place_table('unlabeled', 1)")
+        shop.execute("ALTER TABLE unlabeled SET SCHEMA public; DROP SCHEMA former CASCADE")
+        equal(shop.value("TABLE unlabeled"), "1")
         check_restores(c, shop, named[:-1])
         for table, command in MISSED_THE_SHARDS.items():
             shop.execute(command.replace("@", table))

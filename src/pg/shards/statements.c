@@ -260,6 +260,7 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 
 /* ---- DROP SCHEMA and DROP OWNED ---- */
 
+/* Returns a list for each table, with its OID and then those of its shards. */
 static List *list_sharded_tables(void)
 {
 	Relation catalog = table_open(PartitionedRelationId, AccessShareLock);
@@ -270,9 +271,10 @@ static List *list_sharded_tables(void)
 	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Oid relid = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
+		List *shards = shard_tree_possible_shards(relid);
 
-		if (shard_tree_is_sharded(relid))
-			tables = lappend_oid(tables, relid);
+		if (shards != NIL)
+			tables = lappend(tables, lcons_oid(relid, shards));
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
@@ -289,17 +291,18 @@ static void drop_without_emptying_tables(UtilityCall *call)
 	CommandCounterIncrement();
 	foreach (cell, tables)
 	{
-		Oid relid = lfirst_oid(cell);
+		Oid relid = linitial_oid(lfirst(cell));
 
 		/* Dropping a shard locks its table. Other sessions may be changing the remaining tables. */
 		if (CheckRelationOidLockedByMe(relid, AccessExclusiveLock, false) &&
-			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE && !shard_tree_is_sharded(relid))
+			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
+			list_length(shard_tree_possible_shards(relid)) < list_length(lfirst(cell)) - 1)
 			ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
 							errmsg("cannot drop the shards of table \"%s\" without the table",
 								   get_rel_name(relid)),
 							errdetail("They hold its rows, but have another schema or owner."),
-							errhint("Repeat ALTER TABLE with SET SCHEMA or OWNER TO, which moves "
-									"the shards too.")));
+							errhint("Use ALTER TABLE to give each shard the schema and owner of "
+									"its table. pg_partition_tree() lists them.")));
 	}
 }
 
