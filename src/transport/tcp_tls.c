@@ -34,7 +34,16 @@ static bool reload_tls_files(Tcp *tcp, char *error, size_t error_len)
 	if (context == NULL)
 		return false;
 	if (!tls_chain_check(context, tcp->tls, true, problem, sizeof problem))
+	{
+		/* Other problems can be steps of a CA's replacement, or a revocation that must take effect. */
+		if (tcp->tls_context != NULL && tls_chain_is_too_weak(context))
+		{
+			snprintf(error, error_len, "%s", problem);
+			SSL_CTX_free(context);
+			return false;
+		}
 		tcp__log(tcp, 2, "%s", problem);
+	}
 	tcp->tls_outdated = false;
 	if (tcp->tls_context != NULL)
 		tcp__log(tcp, 1, "the TLS files have changed and were reloaded for new connections");

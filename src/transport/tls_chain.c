@@ -121,6 +121,11 @@ bool tls_chain_check(SSL_CTX *context, const TlsFiles *files, bool with_expiry, 
 	return damaged == TLS_FILES && error == X509_V_OK;
 }
 
+bool tls_chain_is_too_weak(SSL_CTX *context)
+{
+	return verify_chain(context, time(NULL), false).error == X509_V_ERR_CA_MD_TOO_WEAK;
+}
+
 const char *tls_chain_error_text(long error)
 {
 	/* OpenSSL reports this only after it has found an issuer among the trusted certificates. */

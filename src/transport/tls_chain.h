@@ -27,4 +27,7 @@ void tls_chain_ends(SSL_CTX *context, int64_t *own_end, int64_t *authority_end);
 /* Describe an error of X509_verify_cert(). */
 const char *tls_chain_error_text(long error);
 
+/* Whether a signature uses a weak digest. Only some versions of OpenSSL refuse to load such a chain. */
+bool tls_chain_is_too_weak(SSL_CTX *context);
+
 #endif
