@@ -296,7 +296,8 @@ DECLARE
 		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
 			 JOIN pg_class s ON s.oid = inhrelid JOIN pg_class t ON t.oid = inhparent
 			 JOIN pg_am a ON a.oid = s.relam AND amname = 'nodedb'
-		WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner) AND s.relname ~ '_[0-9]+$'
+		WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner)
+				 AND (s.relname ~ '_[0-9]+$' OR s.oid IN (SELECT objoid FROM pg_seclabel))
 			  OR inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
 				 AND nodedb.shard_parent_name(s.oid) IS NOT NULL;
 BEGIN

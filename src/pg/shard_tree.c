@@ -97,9 +97,14 @@ List *shard_tree_possible_shards(Oid relid)
 	ListCell *cell;
 
 	foreach (cell, partitions)
-		if (nodedb_relid_is_distributed(lfirst_oid(cell)) &&
-			modulus_of_shard(lfirst_oid(cell)) != 0)
+	{
+		ObjectAddress part = {RelationRelationId, lfirst_oid(cell), 0};
+
+		if (nodedb_relid_is_distributed(part.objectId) &&
+			(modulus_of_shard(part.objectId) != 0 ||
+			 GetSecurityLabel(&part, PLACEMENT_PROVIDER) != NULL))
 			return partitions;
+	}
 	return NIL;
 }
 

@@ -43,7 +43,7 @@ static inline bool shard_tree_is_supported(void)
 extern Oid shard_tree_parent(Oid relid);
 extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
-/* The partitions, if one is named like a shard. Release 0.6 gave those in group 1 no label. */
+/* The partitions, if one is named or labeled like a shard. Release 0.6 labeled none in group 1. */
 extern List *shard_tree_possible_shards(Oid relid);
 /* The name of a table or index as the application knows it: for a shard's, that of its parent. */
 extern char *shard_tree_application_name(Oid relid);

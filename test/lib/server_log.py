@@ -14,7 +14,7 @@ _FAULT = re.compile(
     r"|postmaster was terminated by signal"
     r"|\bPANIC:  |^TRAP: |ERROR: AddressSanitizer|: runtime error: "
     r"| XX000 ([^:]* )?(ERROR|FATAL):  "
-    r"|WARNING:  (problem in alloc set|detected write past chunk end)")
+    r"|WARNING:  (problem in alloc set|detected write past chunk end|missing lock (for|on))")
 # After it has received a copy, the raft worker restarts the server on purpose by exiting with 2.
 # Earlier releases use the second wording.
 _COPY_RECEIVED = re.compile(

@@ -98,7 +98,7 @@ def indexes_get_the_values_of_the_session(c):
     make(c, "CREATE FUNCTION factor() RETURNS int IMMUTABLE LANGUAGE plpgsql"
          " AS $$BEGIN RETURN coalesce(current_setting('app.factor', true), ''); END$$",
          "CREATE FUNCTION label(int) RETURNS text IMMUTABLE LANGUAGE plpgsql"
-         " AS 'BEGIN RETURN $1 * factor(); END'",
+         " AS 'BEGIN RETURN $1 * public.factor(); END'",
          "CREATE TABLE scaled (id int PRIMARY KEY, n int, pad text)",
          "SELECT nodedb.place_table('scaled', 2)")
     with Sessions(c) as s:

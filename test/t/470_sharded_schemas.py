@@ -267,17 +267,20 @@ def a_former_schema_or_owner_takes_no_shards_with_it(c):
             p.sharded.execute(f"ALTER TABLE item_0 {leftover}; ALTER TABLE item_1 {leftover}")
             for node in c:
                 fails("2BP01", c.execute, node, f"DROP {drop} former CASCADE")
+            fails("2BP01", c.execute, 1, "SET search_path = kept, former;"
+                  "ALTER TABLE item_0 RENAME TO even; ALTER TABLE item_1 RENAME TO odd;"
+                  f"DROP {drop} former CASCADE")
             p.sharded.execute(f"ALTER TABLE item {cure}; DROP {drop} former CASCADE")
             p.run("TABLE item")
 
 
 @test
 def commands_on_a_table_keep_its_dump_whole(c):
-    with schema(c, "whole", SHOP + "; ALTER TABLE firm ALTER name SET COMPRESSION lz4") as p:
+    with schema(c, "whole", SHOP + "; ALTER TABLE firm ALTER name SET COMPRESSION pglz") as p:
         p.shard("firm")
         p.sharded.execute("SET allow_in_place_tablespaces = on")
         p.sharded.execute("CREATE TABLESPACE fast LOCATION ''")
-        for sql in ("ALTER name SET COMPRESSION pglz", "SET TABLESPACE fast",
+        for sql in ("ALTER name SET COMPRESSION default", "SET TABLESPACE fast",
                     "SET TABLESPACE pg_default"):
             p.run("ALTER TABLE firm " + sql, "TABLE firm")
             equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [], sql)

@@ -46,6 +46,7 @@
 #include "commands/defrem.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -465,8 +466,10 @@ ddl_shards_exchange_toast(Oid relid, Oid prepared)
 		elog(ERROR, "nodedb: only one of tables %u and %u has a TOAST table", relid, prepared);
 	if (OidIsValid(full))
 	{
-		HeapTuple	row = class_row(full);
+		HeapTuple	row;
 
+		LockRelationOid(full, AccessExclusiveLock);	/* VACUUM updates this row in place */
+		row = class_row(full);
 		set_options(&row, catalog, OidIsValid(own) ? ddl_shards_options(own) : (Datum) 0);
 		CatalogTupleUpdate(catalog, &row->t_self, row);
 		((Form_pg_class) GETSTRUCT(one))->reltoastrelid = full;

@@ -297,12 +297,14 @@ static void drop_without_emptying_tables(UtilityCall *call)
 		if (CheckRelationOidLockedByMe(relid, AccessExclusiveLock, false) &&
 			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
 			list_length(shard_tree_possible_shards(relid)) < list_length(lfirst(cell)) - 1)
-			ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-							errmsg("cannot drop the shards of table \"%s\" without the table",
-								   get_rel_name(relid)),
-							errdetail("They hold its rows, but have another schema or owner."),
-							errhint("Use ALTER TABLE to give each shard the schema and owner of "
-									"its table. pg_partition_tree() lists them.")));
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+				 errmsg("cannot drop the shards of table \"%s\" without the table",
+						get_rel_name(relid)),
+				 errdetail("They hold its rows, but have another schema or owner."),
+				 errhint("Use ALTER TABLE to give each shard the schema and owner of its table, or "
+						 "DROP TABLE to discard its rows. pg_partition_tree() lists the shards.")));
 	}
 }
 
