@@ -323,6 +323,14 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 /* Whether ALTER SYSTEM accepts a custom setting that the server does not know. */
 #define PG_STORES_UNKNOWN_SETTINGS (PG_VERSION_NUM >= 170000)
 
+/* The GROUP BY expression that a column of this range table entry stands for, or NULL. */
+#if PG_VERSION_NUM < 180000
+#define pg_grouped_expression(entry, column) ((Node *) NULL)
+#else
+#define pg_grouped_expression(entry, column)                                                       \
+	((entry)->rtekind == RTE_GROUP ? (Node *) list_nth((entry)->groupexprs, -1 + (column)) : NULL)
+#endif
+
 /* The flags of walrcv_create_slot(): parameters with the type bool, and arguments without a type. */
 #if PG_VERSION_NUM < 170000
 #define PG_SLOT_FLAGS(type) type temporary, type two_phase

@@ -182,6 +182,7 @@ COMPARISONS = (
     "DELETE FROM car WHERE xmin::text = '7' AND id = 2",
     "SELECT id FROM car WHERE xmin::text::bigint > 7",
     "SELECT id FROM car WHERE xmin = ANY ('{7,8}')",
+    "SELECT count(*) FROM car GROUP BY xmin HAVING xmin = '7'",
     "SELECT id FROM car WHERE age(xmin) <= age('7'::xid)",
     "SELECT id FROM versioned WHERE version IS DISTINCT FROM '7'",
     "WITH v AS MATERIALIZED (SELECT xmin x FROM car) SELECT FROM v "

@@ -10,6 +10,7 @@ import threading
 
 from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
+from postgres import MAJOR
 from scenario import (SECONDS, SKIP_LOCKS, Session, local, make, metric, rebuild_from_copy,
                       release, same_schema, stop_applier, stopped, wait_until_blocked)
 
@@ -144,7 +145,8 @@ def origin_sends_the_values_of_expressions(c):
     make(c, """CREATE FUNCTION scoped(text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS
                $$BEGIN RETURN current_setting('app.tenant') || $1; END$$""",
          "CREATE TYPE mood AS ENUM ('7a', '7b', '7c')",
-         "CREATE FUNCTION mood(text) RETURNS mood IMMUTABLE LANGUAGE sql AS 'SELECT $1::mood'",
+         "CREATE FUNCTION mood(text) RETURNS mood IMMUTABLE LANGUAGE sql"
+         " AS 'SELECT $1::public.mood'",
          """CREATE TABLE e (id int PRIMARY KEY, v text, n int, note int,
                             CONSTRAINT e_apart EXCLUDE USING hash (scoped(v || id) WITH =))""",
          "CREATE INDEX e_value ON e (scoped(v), n, mood(scoped(v)), nullif(v, 'a'))",
@@ -504,6 +506,11 @@ DOUBTFUL_BLOCKS = [
     "RETURNS text AS $$DECLARE c code := $1; BEGIN RETURN c; END$$",
     "RETURNS text AS $$BEGIN RETURN tenant($1); EXCEPTION WHEN others THEN RETURN ''; END$$",
     "RETURNS text AS $$BEGIN EXECUTE 'SELECT 1'; RETURN $1; END$$"]
+if MAJOR >= 17:  # PostgreSQL itself builds no index whose functions need the search path
+    NEEDS_PATH = (r"unaccent|tenant|citext|twin|#|\bcode|overload|standard|sorting|stems"
+                  r"|quoted|dated")
+    for bodies in HONEST, PARSED, DOUBTFUL_BLOCKS:
+        bodies[:] = [body for body in bodies if not re.search(NEEDS_PATH, body)]
 # PL/pgSQL converts these values by itself.
 HIDDEN = """
     CREATE FUNCTION {0}_return(text) RETURNS date IMMUTABLE LANGUAGE plpgsql
@@ -566,7 +573,8 @@ def a_rebuild_reports_a_body_whose_parsing_depends_on_the_session(c):
 
     # The workers of a parallel build watch too.
     names = {"q_honest": (HONEST[6], "sql"), "q_zone": (PARSED[8], "sql"),
-             "q_pl": ("$1", "plpgsql"), "q_path": ("$1 # 2", "plpgsql")}
+             "q_pl": ("$1", "plpgsql"),
+             "q_path": ("$1 # 2" if MAJOR < 17 else PARSED[2], "plpgsql")}
     make(c, "CREATE TABLE q (v text) WITH (parallel_workers = 1); INSERT INTO q VALUES ('a')",
          *(wrapper(name, *how).replace("IMMUTABLE", "IMMUTABLE PARALLEL SAFE")
            for name, how in names.items()))
@@ -630,7 +638,7 @@ def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     equal(unverified(c, "h_"), [[], [], ["h_declare", "h_return"]])
 
     # Again only the old keys differ, because of a search path or the clock.
-    make(c, "DROP INDEX h_declare, h_return", wrapper("h_path", "$1 # 2", "plpgsql"),
+    make(c, "DROP INDEX h_declare, h_return; TRUNCATE h", wrapper("h_path", "$1 # 2", "plpgsql"),
          *blocks("h_clock", DOUBTFUL_BLOCKS[:1]).values())
     update_with_full_page(3, origin=1, inserter="SET search_path = other, public;")
     equal(unverified(c, "h_"), [[], [], ["h_clock0", "h_path"]])

@@ -465,7 +465,7 @@ def reindex_after_a_function_change_runs_on_all_nodes(c):
     factor = ("CREATE OR REPLACE FUNCTION factor() RETURNS int IMMUTABLE LANGUAGE plpgsql"
               " AS 'BEGIN RETURN %d; END'")
     scaled = "CREATE OR REPLACE FUNCTION scaled(n int) RETURNS int IMMUTABLE %s"
-    body = "LANGUAGE plpgsql AS 'BEGIN RETURN n * factor(); END'"
+    body = "LANGUAGE plpgsql AS 'BEGIN RETURN n * public.factor(); END'"
     make(c, factor % 1, scaled % body, "CREATE TABLE sized AS SELECT generate_series(1, 3) AS n",
          "CREATE UNIQUE INDEX sized_key ON sized (scaled(n))", "CREATE INDEX sized_n ON sized (n)")
     plain = files(c, "sized_n")[1:]

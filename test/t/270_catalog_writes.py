@@ -230,7 +230,7 @@ def c_code_changes_only_local_tables(c):
 
 @test
 def c_code_that_a_command_calls_is_refused(c):
-    swap = "swap_files('alice', 'bob')"
+    swap = "public.swap_files('public.alice', 'public.bob')"
     c.execute(1, """
         CREATE FUNCTION drop_labels() RETURNS event_trigger LANGUAGE c AS '%s/direct.so';
         CREATE FUNCTION hidden_swap(int) RETURNS boolean IMMUTABLE LANGUAGE plpgsql

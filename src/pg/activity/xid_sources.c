@@ -145,7 +145,7 @@ static int column_sources(const Var *var, XidPlace from)
 		case RTE_VALUES:
 			return values_sources(rte, var->varattno, place);
 		default:
-			return 0;
+			return xid_sources(pg_grouped_expression(rte, var->varattno), place);
 	}
 }
 

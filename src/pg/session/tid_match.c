@@ -38,6 +38,8 @@ static RangeTblEntry *find_distributed_row(Node *node, List *queries, const SubL
 		column = var->varattno;
 		if (column > 0 && source->rtekind == RTE_RELATION)
 			return column == hash_partition_column(source->relid) ? source : NULL;
+		if (pg_grouped_expression(source, column) != NULL)
+			return find_distributed_row(pg_grouped_expression(source, column), queries, NULL);
 		subquery = source->subquery;
 	}
 	else if (link != NULL && IsA(node, Param) && ((Param *) node)->paramkind == PARAM_SUBLINK)

@@ -9,9 +9,9 @@
 #include "overloads.h"
 #include "ddl/restore_local.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 
-#include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
@@ -263,8 +263,7 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 /* Returns a list for each table, with its OID and then those of its shards. */
 static List *list_sharded_tables(void)
 {
-	Relation catalog = table_open(PartitionedRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(PartitionedRelationId);
 	List *tables = NIL;
 	HeapTuple row;
 
@@ -276,8 +275,7 @@ static List *list_sharded_tables(void)
 		if (shards != NIL)
 			tables = lappend(tables, lcons_oid(relid, shards));
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return tables;
 }
 
