@@ -103,6 +103,20 @@ def shards_split_and_merge_while_all_nodes_write(c):
     same_schema(c)
 
 
+@long_test
+def slow_writers_do_not_starve_the_switch(c):
+    slow = "UPDATE account SET n = n WHERE false; SELECT pg_sleep(0.6 + random() / 2)"
+    count = next_count(c)
+    with Load(c, list(c) * 6, slow) as load:
+        load.advance()
+        with c.connect(1) as admin:
+            admin.execute("SET statement_timeout = '200s'")
+            admin.execute("SELECT nodedb.change_shard_count('account', $1)", count)
+        load.advance()
+    equal(count_shards(c, "account", "entry"), [count] * 2)
+    check_rows(c)
+
+
 @test
 def the_pass_under_the_lock_reads_only_changed_pages(c):
     make(c, "CREATE TABLE wide (id smallint PRIMARY KEY, pad text)"

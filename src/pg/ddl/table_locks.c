@@ -201,23 +201,32 @@ static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
  * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
  * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
  * that the command waits for next. Taking SHARE ROW EXCLUSIVE first does the opposite.
+ *
+ * An attempt must outlast the open transactions, so the timeout slowly grows. Beyond deadlock_timeout,
+ * a cycle can fail a writer with 40001 (locks/upgrade.h).
  */
 static void lock_all_or_none(Locking *locking)
 {
+	const int rounds_per_step = 4;
+	int step_ms = Max(1, DeadlockTimeout / 4);
 	ListCell *cell;
 
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
-	LockTimeout = Max(1, DeadlockTimeout / 4);
+	LockTimeout = step_ms;
 	PG_TRY();
 	{
+		int rounds = 0;
+
 		while (!try_to_lock_all(locking, ExclusiveLock) &&
 			   !try_to_lock_all(locking, ShareRowExclusiveLock))
 		{
 			Oid first = linitial_oid(locking->first);
 
 			locking->first = lappend_oid(list_delete_first(locking->first), first);
+			rounds++;
+			LockTimeout = step_ms * (1 + rounds / rounds_per_step);
 		}
 	}
 	PG_FINALLY();

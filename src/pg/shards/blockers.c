@@ -5,7 +5,8 @@
  * transaction, and the switch does not begin until no node has one.
  *
  * Invariant: overlapping transactions cannot postpone the switch for ever. Those that begin more
- * than nodedb.commit_timeout after the first report are ignored.
+ * than nodedb.commit_timeout after the first report are ignored. A short gap between them does not
+ * restart that time, because the gaps of all nodes may never coincide.
  */
 #include "online.h"
 
@@ -19,6 +20,10 @@
 #include "utils/timestamp.h"
 
 #include <signal.h>
+
+#define SHORT_GAP_MS 5000
+
+static TimestampTz last_blocked; /* when this builder last saw a long transaction */
 
 static List *list_holders(Oid relid)
 {
@@ -68,7 +73,8 @@ int ddl_shards_find_blocker(Oid relid, TimestampTz *blocked_since)
 	TimestampTz since = *blocked_since != 0 ? *blocked_since : now;
 	int blocker = 0;
 
-	*blocked_since = 0;
+	if (TimestampDifferenceExceeds(last_blocked, now, SHORT_GAP_MS))
+		*blocked_since = 0;
 	pgstat_clear_backend_activity_snapshot();
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
@@ -79,6 +85,7 @@ int ddl_shards_find_blocker(Oid relid, TimestampTz *blocked_since)
 			began == 0 || !TimestampDifferenceExceeds(began, now, DeadlockTimeout / 2))
 			continue;
 		*blocked_since = since;
+		last_blocked = now;
 		if (!TimestampDifferenceExceeds(since, began, nodedb_commit_timeout))
 			blocker = backend->st_procpid;
 	}
