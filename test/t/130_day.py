@@ -223,9 +223,6 @@ def a_day_in_the_life(c):
             client.ends = True
         for client in clients:
             client.join(60)
-    for client in clients:
-        equal(client.strange, [], "errors that a client cannot go on from")
-        equal(client.longest < FAIL_OVER, True, "longest pause: %.1f s" % client.longest)
     same_everywhere(c, "written")
     there = {(int(a), int(b)) for a, b in c.execute(1, "SELECT client, row FROM written")}
     for client in clients:
@@ -234,6 +231,9 @@ def a_day_in_the_life(c):
     equal(len(there) - sum(len(client.done) for client in clients) <= CLIENTS, True, "invented")
     print("# %d rows; longest pauses %s s"
           % (len(there), ", ".join("%.1f" % client.longest for client in clients)))
+    for client in clients:
+        equal(client.strange, [], "errors that a client cannot go on from")
+        equal(client.longest < FAIL_OVER, True, "longest pause: %.1f s" % client.longest)
     for process in WATCHED:
         is_flat(process, sizes[process])
     equal(c.execute(1, "SELECT to_jsonb(d) FROM nodedb.differences d"), [], "found to differ")

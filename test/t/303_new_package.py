@@ -6,7 +6,7 @@ import os
 import shutil
 import signal
 
-from harness import Cluster, equal, main, poll, setup, test
+from harness import Cluster, equal, main, poll, setup, skip, test
 from cluster import BIN, run
 import endpoints
 
@@ -19,6 +19,8 @@ def copy_installation(c: Cluster) -> tuple[str, str]:
     root = os.path.join(c.dir, "installation")
     os.makedirs(root + BIN)
     shutil.copy(BIN + "/postgres", root + BIN)
+    if not run(shutil.copy(BIN + "/pg_config", root + BIN), "--pkglibdir").startswith(root):
+        skip("this installation of PostgreSQL cannot be moved")
     for directory in (libraries, share):
         os.makedirs(root + directory, exist_ok=True)
         for name in os.listdir(directory):

@@ -10,6 +10,7 @@ from harness import equal, fails, fixture, long_test, main, setup, test
 import replicas
 from cluster import poll
 from lock_sessions import Load
+from postgres import MAJOR
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 import untidy
 
@@ -161,7 +162,9 @@ def the_first_statements_on_new_shards_get_good_plans(c):
             equal(plan.count("_pkey"), count, plan)
         for node in c:
             plan = str(c.execute(node, "EXPLAIN SELECT * FROM task WHERE state = 1"))
-            equal(2700 < int(re.search(r"rows=(\d+)", plan)[1]) < 3300, True, plan)
+            # From PostgreSQL 16 on, a bulk load doubles a small file, as COPY does.
+            most = 3300 if MAJOR < 16 else 6600
+            equal(2700 < int(re.search(r"rows=(\d+)", plan)[1]) < most, True, plan)
 
 
 @test
