@@ -141,7 +141,8 @@ class Client(threading.Thread):
                         since = time.monotonic()
                         time.sleep(PAUSE_SECONDS)
                 except Error as error:
-                    if not error.sqlstate.startswith(LOST_CONNECTION):
+                    stopped_in_commit = error.sqlstate == "40003" and "FATAL:" in str(error)
+                    if not error.sqlstate.startswith(LOST_CONNECTION) and not stopped_in_commit:
                         self.note_error(work.__name__, str(error), error.detail)
 
 
