@@ -330,9 +330,10 @@ def damage_is_judged_by_the_data_nodes(_):
         c.execute(1, "SELECT nodedb.decommission_node(3)")
         c.kill(3)
         c.drop_other_database(2)
+        joined = len(c.log(2))
         behind_its_back(c, 2, "t", "DELETE FROM t WHERE id = 5")
         c.execute(1, "UPDATE t SET n = 1")
-        poll("the rebuild", lambda: "resuming from copied tables" in c.log(2), 300)
+        poll("the rebuild", lambda: "resuming from copied tables" in c.log(2)[joined:], 300)
         assert "has diverged" in c.log(2)
         poll("node 2 to serve", lambda: c.value(2, "SELECT sum(n) FROM t") == "10")
 
@@ -360,8 +361,9 @@ def data_node_that_waits_for_a_copy_catches_up_from_the_witness(_):
     with Cluster(nodes=2, conf=SMALL_LOG) as c:
         truncate_without_node_2(c)
         # Node 2 refuses every copy, because it would lose its second database.
+        joined = len(c.log(2))
         c.start(2)
-        poll("node 2 to need a copy", lambda: "needs a copy of another" in c.log(2))
+        poll("node 2 to need a copy", lambda: "needs a copy of another" in c.log(2)[joined:])
         c.kill(1)
         poll("node 2 to catch up", lambda: c.value(2, "SELECT count(*) FROM t") == "64")
         poll("node 2 to stop waiting", lambda: "no longer needs a copy" in c.log(2))

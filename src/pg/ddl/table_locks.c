@@ -158,8 +158,20 @@ typedef struct Locking
 	const DdlCommand *command;
 	List *first; /* tables that are locked before the command's own list */
 	LOCKMODE first_mode;
+	int failed_rounds;
 	bool any;
 } Locking;
+
+/*
+ * An attempt must outlast the open transactions, so its timeouts grow. Once the command holds a
+ * table, a long wait can make a writer the victim of a deadlock, so that timeout grows far slower.
+ */
+static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
+{
+	int rounds_per_step = holds_a_table ? 8 : 1;
+
+	LockTimeout = Max(1, DeadlockTimeout / 4) * (1 + locking->failed_rounds / rounds_per_step);
+}
 
 static void lock_in_order(void *arg)
 {
@@ -169,7 +181,10 @@ static void lock_in_order(void *arg)
 	ListCell *cell;
 
 	foreach (cell, locking->first)
+	{
+		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
 		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
+	}
 	foreach (cell, relids)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
@@ -201,32 +216,23 @@ static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
  * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
  * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
  * that the command waits for next. Taking SHARE ROW EXCLUSIVE first does the opposite.
- *
- * An attempt must outlast the open transactions, so the timeout slowly grows. Beyond deadlock_timeout,
- * a cycle can fail a writer with 40001 (locks/upgrade.h).
  */
 static void lock_all_or_none(Locking *locking)
 {
-	const int rounds_per_step = 4;
-	int step_ms = Max(1, DeadlockTimeout / 4);
 	ListCell *cell;
 
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
-	LockTimeout = step_ms;
 	PG_TRY();
 	{
-		int rounds = 0;
-
 		while (!try_to_lock_all(locking, ExclusiveLock) &&
 			   !try_to_lock_all(locking, ShareRowExclusiveLock))
 		{
 			Oid first = linitial_oid(locking->first);
 
 			locking->first = lappend_oid(list_delete_first(locking->first), first);
-			rounds++;
-			LockTimeout = step_ms * (1 + rounds / rounds_per_step);
+			locking->failed_rounds++;
 		}
 	}
 	PG_FINALLY();
