@@ -16,6 +16,7 @@ from harness import (Cluster, Error, equal, fails, fixture, long_test, main, pol
                      setup, test)
 from scenario import same_schema
 from cluster import BIN
+from manual import ROOT
 import replicas
 import untidy
 
@@ -340,7 +341,7 @@ def indexes_with_long_names_are_built_in_parallel(c):
 
 @test
 def a_large_table_can_be_restored_in_batches(c):
-    with open(os.path.dirname(__file__) + "/../../docs/migrating.md") as manual:
+    with open(os.path.join(ROOT, "docs/migrating.md")) as manual:
         program = re.search(r"awk '(.*?)'", manual.read(), re.S)[1].replace("100000", "100")
     insert = "INSERT INTO log VALUES ('\nCOPY this" + "\n" * 200 + "');\n"
     equal(subprocess.check_output(["awk", program], input=insert, text=True), insert)
