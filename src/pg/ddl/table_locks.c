@@ -211,7 +211,7 @@ static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
 /*
  * Online sharding locks a table and those that foreign keys connect it with, which writers lock in
  * any order. It begins with the referenced tables, as cascades do. If a table stays busy it releases
- * them all before a cycle would be checked, and later begins with another one.
+ * them all, at first before a cycle would be checked, and later begins with another one.
  *
  * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
  * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
