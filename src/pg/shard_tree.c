@@ -93,7 +93,7 @@ bool shard_tree_is_sharded(Oid relid)
 List *shard_tree_possible_shards(Oid relid)
 {
 	List *partitions =
-		hash_partition_column(relid) > 0 ? find_inheritance_children(relid, NoLock) : NIL;
+		hash_partition_column(relid) >= 0 ? find_inheritance_children(relid, NoLock) : NIL;
 	ListCell *cell;
 
 	foreach (cell, partitions)

@@ -263,6 +263,10 @@ def a_former_schema_or_owner_takes_no_shards_with_it(c):
     with schema(c, "kept", SHOP + "; CREATE SCHEMA former") as p:
         p.shard("item")
         p.sharded.execute("CREATE ROLE former")
+        fails("2BP01", c.execute, 1,  # an array table has such a key
+              "CREATE TABLE kept.grid (x int, y int) PARTITION BY HASH ((x / 8), y);"
+              "CREATE TABLE former.grid_0 PARTITION OF kept.grid"
+              " FOR VALUES WITH (MODULUS 1, REMAINDER 0); DROP SCHEMA former CASCADE")
         for leftover, cure, drop in (("SET SCHEMA former", "SET SCHEMA kept", "SCHEMA"),
                                      ("OWNER TO former", "OWNER TO CURRENT_USER", "OWNED BY")):
             p.sharded.execute(f"ALTER TABLE item_0 {leftover}; ALTER TABLE item_1 {leftover}")
