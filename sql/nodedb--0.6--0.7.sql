@@ -219,9 +219,9 @@ GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, enum_label_hash TO PUBL
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 
--- A table is whole unless a shard has something in addition to it. This ignores the names, statistics
--- targets and CLUSTER marks of the shards' indexes, and a schema, owner or tablespace that all shards
--- share, because release 0.6 did not pass these on.
+-- A table is whole if its shards are alike, and have nothing in addition to it. This ignores the names
+-- and CLUSTER marks of the shards' indexes, and a schema, owner or tablespace that all shards share,
+-- because release 0.6 did not pass these on.
 CREATE FUNCTION whole_tables(patterns text[], only_table oid DEFAULT 0)
 	RETURNS TABLE (relation oid, labeled_shard oid, key_column smallint)
 	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -233,16 +233,23 @@ FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = '
 WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
-   AND count(DISTINCT (s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, ARRAY(
-	SELECT i.reltablespace FROM pg_index JOIN pg_class i ON i.oid = indexrelid
-	WHERE indrelid = s.oid AND i.relispartition AND i.reltablespace <> 0 ORDER BY 1))::text) = 1
+   AND count(DISTINCT (
+	s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, s.relreplident, s.relrowsecurity,
+	ARRAY(SELECT unnest(coalesce(s.relacl, acldefault('r', s.relowner)))::text ORDER BY 1),
+	ARRAY(SELECT (attcompression, ARRAY(SELECT unnest(attacl)::text ORDER BY 1))::text
+		  FROM pg_attribute WHERE attrelid = s.oid AND attnum > 0 AND NOT attisdropped ORDER BY attname),
+	ARRAY(SELECT (h.inhparent, i.reltablespace, indisreplident, attnum, attstattarget)::text
+		  FROM pg_index JOIN pg_class i ON i.oid = indexrelid JOIN pg_inherits h ON h.inhrelid = i.oid
+			   JOIN pg_attribute ON attrelid = i.oid
+		  WHERE indrelid = s.oid AND (i.reltablespace <> 0 OR indisreplident OR attstattarget >= 0)
+		  ORDER BY 1))::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
 	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
 	OR s.relreplident NOT IN ('d', t.relreplident)
 	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
 			   WHERE grantee NOT IN (s.relowner, t.relowner)
-			   EXCEPT SELECT grantee, privilege_type, is_grantable FROM aclexplode(t.relacl))
+			   EXCEPT SELECT grantee, privilege_type, unnest(ARRAY[false, is_grantable]) FROM aclexplode(t.relacl))
 	OR EXISTS (SELECT FROM pg_description WHERE objoid = ANY (s.oid || ARRAY(
 				SELECT objid FROM pg_depend WHERE (refclassid, refobjid) = (s.tableoid, s.oid)
 				UNION ALL SELECT indexrelid FROM pg_index WHERE indrelid = s.oid)))
@@ -282,6 +289,8 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
 GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
 
+-- ---- commands that missed the shards under release 0.6 ----
+
 -- Under release 0.6, a rebuilt index left copies of its comment on the shards.
 DELETE FROM pg_catalog.pg_description
 	USING pg_catalog.pg_index JOIN pg_catalog.pg_inherits ON inhrelid = indexrelid
@@ -289,7 +298,118 @@ DELETE FROM pg_catalog.pg_description
 		  AND description = pg_catalog.obj_description(inhparent, 'pg_class')
 		  AND shard_parent_name(indrelid) IS NOT NULL;
 
--- Only their owner knows whether other differences are intended.
+-- This view exists only during the update.
+CREATE VIEW older_shards AS
+	SELECT inhparent::regclass AS relation, inhrelid::regclass AS shard,
+		   count(*) OVER (PARTITION BY inhparent) AS shard_count
+	FROM pg_catalog.pg_inherits WHERE shard_parent_name(inhrelid) IS NOT NULL;
+
+-- Compression and statistics targets change no result. The table's value applies, or else the shards'.
+WITH shared AS (
+	SELECT relation, attname, array_agg(shard) AS shards,
+		   min(attcompression::text)::"char" AS compression, min(attstattarget) AS target
+	FROM older_shards JOIN pg_catalog.pg_attribute ON attrelid = shard AND attnum > 0 AND NOT attisdropped
+	GROUP BY 1, 2 HAVING count(DISTINCT (attcompression, attstattarget)) = 1)
+UPDATE pg_catalog.pg_attribute a
+	SET attcompression = coalesce(nullif(p.attcompression, ''), compression),
+		attstattarget = coalesce(nullif(p.attstattarget, -1), target)
+	FROM shared JOIN pg_catalog.pg_attribute p ON (p.attrelid, p.attname) = (relation, shared.attname)
+	WHERE a.attrelid = ANY (relation || shards) AND a.attname = p.attname
+		  AND (p.attcompression, p.attstattarget) IS DISTINCT FROM (compression, target);
+
+-- Change data capture needed REPLICA IDENTITY FULL on each shard. The table now shows what is in effect.
+UPDATE pg_catalog.pg_class SET relreplident = 'f' WHERE relreplident = 'd' AND oid IN (
+	SELECT relation FROM older_shards JOIN pg_catalog.pg_class s ON s.oid = shard
+	GROUP BY relation HAVING bool_and(s.relreplident = 'f'));
+
+-- The other differences change results, and the catalogs do not show whether they are intended. Hiding
+-- such shards would hide, for example, a revoked privilege that still works. So the administrator must
+-- decide. A command on the table affects all shards alike, and a comment marks a difference as intended.
+DO $$
+DECLARE
+	tables text;
+	commands text;
+BEGIN
+	IF current_setting('session_replication_role') = 'replica' THEN
+		RETURN; -- the origin has accepted the update
+	END IF;
+	WITH difference (relation, shard_count, shard, before_name, after_name) AS (
+		SELECT relation, shard_count, shard, remedy.*
+		FROM nodedb.older_shards JOIN pg_class s ON s.oid = shard JOIN pg_class t ON t.oid = relation, LATERAL (
+			SELECT format('REVOKE %s%s ON', CASE WHEN is_granted THEN 'GRANT OPTION FOR ' END,
+						  string_agg(DISTINCT privilege_type, ', ')),
+				   format('FROM %s CASCADE', coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
+			FROM (SELECT grantee, privilege_type, bool_or(p.grantor IS NOT NULL) AS is_granted
+				  FROM aclexplode(s.relacl) a LEFT JOIN aclexplode(t.relacl) p USING (grantee, privilege_type)
+				  WHERE grantee NOT IN (s.relowner, t.relowner)
+				  GROUP BY 1, 2 HAVING bool_or(p.is_grantable >= a.is_grantable) IS NOT TRUE) surplus
+			WHERE t.relacl IS NOT NULL OR s.relnamespace <> t.relnamespace
+				  OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl)
+			GROUP BY grantee, is_granted
+			UNION ALL
+			SELECT 'ALTER TABLE', 'REPLICA IDENTITY DEFAULT' WHERE s.relreplident <> 'd' AND t.relreplident = 'd'
+			UNION ALL
+			SELECT 'ALTER TABLE', 'REPLICA IDENTITY ' || CASE t.relreplident WHEN 'f' THEN 'FULL' ELSE 'NOTHING' END
+			WHERE s.relreplident NOT IN ('d', t.relreplident) AND t.relreplident IN ('f', 'n')
+			UNION ALL
+			SELECT 'ALTER TABLE', format('REPLICA IDENTITY USING INDEX %I', i.relname)
+			FROM pg_index p JOIN pg_inherits ON inhparent = p.indexrelid
+				 JOIN pg_index x ON x.indexrelid = inhrelid JOIN pg_class i ON i.oid = inhrelid
+			WHERE (p.indrelid, x.indrelid) = (t.oid, s.oid) AND p.indisreplident AND s.relreplident IN ('f', 'n')
+			UNION ALL
+			SELECT 'ALTER TABLE', format('ALTER %I %s', attname, action)
+			FROM pg_attribute a JOIN pg_attribute p USING (attname)
+				 LEFT JOIN pg_attrdef own ON (own.adrelid, own.adnum) = (s.oid, a.attnum)
+				 LEFT JOIN pg_attrdef whole ON (whole.adrelid, whole.adnum) = (t.oid, p.attnum), LATERAL (
+					SELECT coalesce('SET DEFAULT ' || pg_get_expr(whole.adbin, t.oid), 'DROP DEFAULT')
+					WHERE pg_get_expr(own.adbin, s.oid) IS DISTINCT FROM pg_get_expr(whole.adbin, t.oid)
+					UNION ALL
+					SELECT 'SET STORAGE ' || storage FROM (
+						VALUES ('p', 'PLAIN'), ('e', 'EXTERNAL'), ('m', 'MAIN'), ('x', 'EXTENDED')) kind (code, storage)
+					WHERE code = p.attstorage AND code <> a.attstorage) change (action)
+			WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND NOT a.attisdropped
+			UNION ALL
+			SELECT 'ALTER TABLE', format('%s TRIGGER %I', CASE p.tgenabled WHEN 'D' THEN 'DISABLE'
+				WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'ENABLE' END, g.tgname)
+			FROM pg_trigger g JOIN pg_trigger p ON p.oid = g.tgparentid
+			WHERE g.tgrelid = s.oid AND NOT g.tgisinternal AND g.tgenabled <> p.tgenabled) remedy
+	), missed (relation, command) AS (
+		SELECT relation, string_agg(format('%s %s %s;', before_name, shard, after_name), E'\n' ORDER BY shard)
+		FROM difference
+		GROUP BY relation, shard_count, before_name, regexp_replace(after_name, '^(REPLICA IDENTITY).*', '\1')
+		HAVING count(*) = shard_count
+		UNION ALL
+		-- A key that was added with ONLY has no effect.
+		SELECT conrelid, format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s;',
+								conrelid::regclass, conname, pg_get_constraintdef(oid))
+		FROM pg_constraint
+		WHERE contype IN ('p', 'u') AND conrelid IN (SELECT relation FROM nodedb.older_shards)
+			  AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = conindid))
+	SELECT string_agg(DISTINCT relation::text, ', '), string_agg(command, E'\n' ORDER BY relation, command)
+		INTO tables, commands FROM missed
+		WHERE relation NOT IN (
+			SELECT relation FROM nodedb.older_shards WHERE obj_description(shard, 'pg_class') IS NOT NULL);
+	IF tables IS NOT NULL THEN
+		RAISE object_not_in_prerequisite_state USING
+			MESSAGE = format('in database "%s", commands seem to have missed the shards of these tables: %s',
+							 current_database(), tables),
+			DETAIL = E'The following commands make the shards match their tables:\n' || commands,
+			HINT = 'Run them in that database, and repeat the update. If a difference is intended, use COMMENT ON '
+				   'TABLE on one of the shards instead. pg_dump then keeps writing a partitioned table.';
+	END IF;
+END $$;
+DROP VIEW older_shards;
+
+-- Shards in group 1 had no label, and may have any name. Those that their table has left behind get the
+-- note of named_shards_note_attached(), so that DROP SCHEMA and DROP OWNED spare them.
+INSERT INTO pg_catalog.pg_depend
+	SELECT s.tableoid, s.oid, 0, t.tableoid, t.oid, 0, 'a'
+	FROM pg_catalog.pg_partitioned_table JOIN pg_catalog.pg_inherits ON inhparent = partrelid AND partstrat = 'h'
+		 JOIN pg_catalog.pg_class s ON s.oid = inhrelid JOIN pg_catalog.pg_class t ON t.oid = inhparent
+		 JOIN pg_catalog.pg_am a ON a.oid = s.relam AND amname = 'nodedb'
+	WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner) AND shard_parent_name(s.oid) IS NULL;
+
+-- What remains is another schema or owner, or the result of a command that named a shard.
 DO $$
 DECLARE
 	altered text := string_agg(DISTINCT inhparent::regclass::text, ', ')
@@ -305,7 +425,7 @@ BEGIN
 		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(), altered
 			USING DETAIL = 'Unless only the schema or owner differs, pg_dump still writes them as partitioned '
 						   'tables, so pg_restore -t must also name their shards.',
-				  HINT = 'If a command such as SET SCHEMA or REVOKE has missed the shards under release 0.6, repeat it.';
+				  HINT = 'If SET SCHEMA or OWNER TO has missed the shards under release 0.6, repeat it.';
 	END IF;
 END $$;
 

@@ -90,7 +90,7 @@ bool shard_tree_is_sharded(Oid relid)
 	return is_placed && uncovered < 0.5 / PG_INT32_MAX;
 }
 
-List *shard_tree_possible_shards(Oid relid)
+List *shard_tree_possible_shards(Oid relid, bool with_any_name)
 {
 	List *partitions =
 		hash_partition_column(relid) >= 0 ? find_inheritance_children(relid, NoLock) : NIL;
@@ -101,7 +101,7 @@ List *shard_tree_possible_shards(Oid relid)
 		ObjectAddress part = {RelationRelationId, lfirst_oid(cell), 0};
 
 		if (nodedb_relid_is_distributed(part.objectId) &&
-			(modulus_of_shard(part.objectId) != 0 ||
+			(with_any_name || modulus_of_shard(part.objectId) != 0 ||
 			 GetSecurityLabel(&part, PLACEMENT_PROVIDER) != NULL))
 			return partitions;
 	}

@@ -44,7 +44,7 @@ extern Oid shard_tree_parent(Oid relid);
 extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
 /* The partitions, if one is named or labeled like a shard. Release 0.6 labeled none in group 1. */
-extern List *shard_tree_possible_shards(Oid relid);
+extern List *shard_tree_possible_shards(Oid relid, bool with_any_name);
 /* The name of a table or index as the application knows it: for a shard's, that of its parent. */
 extern char *shard_tree_application_name(Oid relid);
 /* The tables at or below this one that hold rows as the application sees it, sharded or not. */

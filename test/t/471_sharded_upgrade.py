@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""After an upgrade from 0.6, a sharded table is dumped whole unless the update has named it."""
+"""After an upgrade from 0.6, a sharded table is dumped whole unless a command has named a shard."""
 import os
 import subprocess
 import sys
@@ -10,7 +10,7 @@ import released  # noqa: E402
 from harness import equal, fails, long_program, main, setup, test  # noqa: E402
 
 long_program()
-setup(nodes=1, scope="server", programs=released.for_this_test(), conf=[released.PRELOAD],
+setup(nodes=2, scope="server", programs=released.for_this_test(), conf=[released.PRELOAD],
       init_options="data_groups => 2")
 
 WHOLE = {
@@ -19,15 +19,30 @@ WHOLE = {
     "retyped": "CREATE INDEX i ON @ (n); COMMENT ON INDEX i IS 'x';"
                " ALTER TABLE @ ALTER n TYPE bigint",
     "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL",
+    "alone": "ALTER TABLE ONLY @ ALTER n SET STATISTICS 7",
+    "compressed": "ALTER TABLE @ ALTER v SET COMPRESSION pglz",
+    "reset": "ALTER TABLE @ ALTER v SET COMPRESSION default",
+    "captured": "ALTER TABLE @_0 REPLICA IDENTITY FULL; ALTER TABLE @_1 REPLICA IDENTITY FULL",
 }
 MISSED_THE_SHARDS = {
-    "alone": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1",
     "revoked": "GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; REVOKE DELETE ON @ FROM clerk",
-    "compressed": "ALTER TABLE @ ALTER v SET COMPRESSION pglz",
+    "optioned": "GRANT SELECT ON @, @_0, @_1 TO clerk WITH GRANT OPTION;"
+                " REVOKE GRANT OPTION FOR SELECT ON @ FROM clerk",
+    "lacking": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1",
+    "stale": "ALTER TABLE @ ALTER n SET DEFAULT 1; ALTER TABLE ONLY @ ALTER n SET DEFAULT 2",
+    "stored": "ALTER TABLE ONLY @ ALTER v SET STORAGE MAIN",
+    "keyed": "ALTER TABLE ONLY @ ADD UNIQUE (t, n)",
+    "disabled": "CREATE TRIGGER g BEFORE UPDATE ON @ FOR EACH ROW EXECUTE FUNCTION"
+                " suppress_redundant_updates_trigger(); ALTER TABLE ONLY @ DISABLE TRIGGER g",
+    "identified": WHOLE["captured"] + "; ALTER TABLE @ REPLICA IDENTITY USING INDEX @_pkey",
 }
 ON_SHARDS = {
     "tuned": "ALTER INDEX @_0_pkey SET TABLESPACE fast",
     "granted": "GRANT SELECT ON @_0, @_1 TO PUBLIC",
+    "intended": "GRANT SELECT ON @ TO clerk; GRANT ALL ON @_0, @_1 TO clerk;"
+                " COMMENT ON TABLE @_0 IS 'The clerk loads each shard.'",
+    "narrowed": "GRANT SELECT ON @, @_0 TO clerk",
+    "uneven": "ALTER TABLE @_0 ALTER v SET COMPRESSION default",
 }
 ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS, "sold": "ALTER TABLE @ OWNER TO clerk"}
 
@@ -44,7 +59,7 @@ def check_restores(c, session, partitioned):
 
 
 @test
-def the_update_names_the_tables_that_are_dumped_as_partitions(c):
+def the_update_hides_no_shard_that_a_command_has_missed(c):
     c.execute(1, "CREATE DATABASE shop")
     with c.connect(1, database="shop") as old:
         old.execute("CREATE ROLE clerk; SET allow_in_place_tablespaces = on")
@@ -57,22 +72,31 @@ def the_update_names_the_tables_that_are_dumped_as_partitions(c):
         old.execute("CREATE SCHEMA former; CREATE TABLE former.unlabeled AS SELECT 1 t")
         old.execute("SELECT nodedb.create_distributed_table('former.unlabeled', 't', 1)")
         old.execute("ALTER TABLE former.unlabeled SET SCHEMA public")
-    c.stop(1)
-    c.servers[1].programs = released.BIN
-    c.start(1)
-    c.wait_ready()
-    with c.connect(1) as home, c.connect(1, database="shop") as shop:
+        old.execute("CREATE SCHEMA renamed; CREATE TABLE renamed.free AS SELECT 1 t")
+        old.execute("SELECT nodedb.create_distributed_table('renamed.free', 't', 1)")
+        old.execute("ALTER TABLE renamed.free SET SCHEMA public;"
+                    "ALTER TABLE renamed.free_0 RENAME TO part")
+    for node in c:
+        c.stop(node)
+        c.servers[node].programs = released.BIN
+        c.start(node)
+        c.wait_ready()
+    with c.connect(1) as home, c.connect(2, database="shop") as shop:
+        fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
+        error = str(fails("55000", home.execute, "ALTER EXTENSION nodedb UPDATE"))
+        equal([table for table in ALL if "public." + table in error], [*MISSED_THE_SHARDS])
+        shop.execute(error.split("their tables:")[1].split("HINT:")[0])
+        fails("42501", shop.execute, "SET ROLE clerk; DELETE FROM revoked_0")
         home.execute("ALTER EXTENSION nodedb UPDATE")
         named = [table for table in ALL if "public." + table in str(home.notices)]
-        equal(named, [*MISSED_THE_SHARDS, *ON_SHARDS, "sold"])
+        equal(named, [*ON_SHARDS, "sold"])
+        fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
+        shop.execute("ALTER TABLE free DETACH PARTITION renamed.part; DROP SCHEMA renamed CASCADE")
         equal("public.unlabeled" in str(home.notices), True)
         fails("2BP01", shop.execute, "DROP SCHEMA former CASCADE")
         shop.execute("SELECT nodedb.place_table('unlabeled', 1)")
         shop.execute("ALTER TABLE unlabeled SET SCHEMA public; DROP SCHEMA former CASCADE")
         equal(shop.value("TABLE unlabeled"), "1")
-        check_restores(c, shop, named[:-1])
-        for table, command in MISSED_THE_SHARDS.items():
-            shop.execute(command.replace("@", table))
         check_restores(c, shop, ON_SHARDS)
 
 

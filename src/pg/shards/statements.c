@@ -16,6 +16,7 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_seclabel.h"
 #include "commands/copy.h"
@@ -270,7 +271,7 @@ static List *list_sharded_tables(void)
 	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Oid relid = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
-		List *shards = shard_tree_possible_shards(relid);
+		List *shards = shard_tree_possible_shards(relid, named_shards_were_attached(relid));
 
 		if (shards != NIL)
 			tables = lappend(tables, lcons_oid(relid, shards));
@@ -294,7 +295,7 @@ static void drop_without_emptying_tables(UtilityCall *call)
 		/* Dropping a shard locks its table. Other sessions may be changing the remaining tables. */
 		if (CheckRelationOidLockedByMe(relid, AccessExclusiveLock, false) &&
 			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
-			list_length(shard_tree_possible_shards(relid)) < list_length(lfirst(cell)) - 1)
+			list_length(find_inheritance_children(relid, NoLock)) < list_length(lfirst(cell)) - 1)
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
