@@ -75,14 +75,15 @@ done
 passed=0
 failed=0
 
-# verify MODEL NAME LIMIT OPTIONS...: prints "states errors"
+# verify MODEL NAME LIMIT OPTIONS...: prints "states errors", with "?" if the search has hit a limit
 verify() {
 	local model=$PWD/test/spin/$1.pml dir=$BUILD/$1/$2 limit=$3
 	shift 3
 	mkdir -p "$dir"
 	(cd "$dir" && spin "$@" -a "$model" >spin.log 2>&1 && gcc -w -O2 -DVECTORSZ=1024 -DNOFAIR -DSAFETY -DCOLLAPSE -DMEMLIM=8000 -o pan pan.c &&
 		timeout "$limit" ./pan -m200000 -w24 -E >pan.log 2>&1
-		awk '/errors:/ { e = $NF } /states, stored/ { s = $1 } END { print s + 0, e == "" ? "?" : e }' pan.log)
+		awk '/errors:/ { e = $NF } /states, stored/ { s = $1 } /Search not completed|max search depth too small/ { cut = 1 }
+			END { print s + 0, e == "" || (cut && e == 0) ? "?" : e }' pan.log)
 }
 
 for model in $models; do
