@@ -78,6 +78,19 @@ def refusal_rolls_back(c, origin, node, rows=1):
 
 
 @test
+def a_string_is_not_read_differently_on_other_nodes(c):
+    change = "SET standard_conforming_strings = off;"
+    for literal in r"'a\nb'", r"'a\'":
+        fails("0A000", c.execute, 1, f"{change} CREATE TYPE escaped AS ENUM ({literal})")
+    with c.connect(1) as session:
+        session.execute(change + r"CREATE TYPE escaped AS ENUM (E'a\tb')")
+        session.execute(r"ALTER TYPE escaped ADD VALUE 'a\nb'")
+        equal(len(session.notices), 1, "the parser's warnings")
+    for node in c:
+        equal(c.execute(node, "SELECT unnest(enum_range(NULL::escaped))"), [("a\tb",), ("a\nb",)])
+
+
+@test
 def an_error_on_one_node_reaches_the_client(c):
     create_objects(c)
     refusal_rolls_back(c, 1, 3)

@@ -8,6 +8,8 @@
  */
 #include "ddl_internal.h"
 
+#include "util/setting_save.h"
+
 #include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_collation.h"
@@ -20,6 +22,7 @@
 #include "libpq/crypt.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "parser/parser.h"
 #include "parser/scanner.h"
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
@@ -36,12 +39,61 @@ ddl_source_part(const PlannedStmt *pstmt, const char *source)
 	return pstmt->stmt_len > 0 ? pnstrdup(source + from, pstmt->stmt_len) : pstrdup(source + from);
 }
 
+static bool
+parses_to(const char *text, const Node *stmt, bool with_standard_strings)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	volatile bool is_same = false;
+
+	setting_save("standard_conforming_strings", with_standard_strings ? "on" : "off");
+	PG_TRY();
+	{
+		List	   *parsed = raw_parser(text, RAW_PARSE_DEFAULT);
+
+		is_same = list_length(parsed) == 1 && equal(linitial_node(RawStmt, parsed)->stmt, stmt);
+	}
+	PG_CATCH();
+	{
+		/* The parser holds no resources, so this needs no subtransaction. */
+		if (geterrcode() != ERRCODE_SYNTAX_ERROR && geterrcode() != ERRCODE_FEATURE_NOT_SUPPORTED &&
+			ERRCODE_TO_CATEGORY(geterrcode()) != ERRCODE_DATA_EXCEPTION)
+			PG_RE_THROW();
+		MemoryContextSwitchTo(caller);
+		FlushErrorState();
+	}
+	PG_END_TRY();
+	return is_same;
+}
+
+/* A whole message or a cached plan is parsed before it runs, but the other nodes parse with the present settings. */
+static void
+refuse_reinterpreted_strings(const char *text, const Node *stmt)
+{
+	bool		is_standard = standard_conforming_strings;
+	int			level = NewGUCNestLevel();
+
+	setting_save("escape_string_warning", "off");
+	if (!parses_to(text, stmt, is_standard) && parses_to(text, stmt, !is_standard))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("standard_conforming_strings has changed since this command was parsed"),
+				 errdetail("The other nodes would read its backslashes differently."),
+				 errhint("Send the SET command separately, or write the strings as E'...'.")));
+	AtEOXact_GUC(true, level);
+}
+
 char *
 ddl_source_text(PlannedStmt *pstmt, const char *source)
 {
 	char	   *text = ddl_source_part(pstmt, source);
-	List	   *parsed = pg_parse_query(text);
+	int			level = NewGUCNestLevel();
+	List	   *parsed;
 
+	setting_save("client_min_messages", "error");	/* the client already has the parser's notices */
+	if (strchr(text, '\\') != NULL)
+		refuse_reinterpreted_strings(text, pstmt->utilityStmt);
+	parsed = pg_parse_query(text);
+	AtEOXact_GUC(true, level);
 	/* Another module may run statements that stand in no text, or in one that holds more. */
 	if (list_length(parsed) != 1 || nodeTag(linitial_node(RawStmt, parsed)->stmt) != nodeTag(pstmt->utilityStmt))
 		ereport(ERROR,
