@@ -262,10 +262,13 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
 						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
-			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid)
+			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND NOT a.attisdropped
 				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
 					 OR a.attcompression NOT IN ('', p.attcompression)
-					 OR EXISTS (SELECT FROM unnest(a.attacl) item WHERE (p.attacl @> item) IS NOT TRUE)))
+					 OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(a.attacl)
+								WHERE grantee NOT IN (s.relowner, t.relowner)
+								EXCEPT SELECT grantee, privilege_type, unnest(ARRAY[false, is_grantable])
+								FROM aclexplode(p.attacl))))
 	-- Everything that depends on the shard must have come from its table.
 	OR EXISTS (SELECT FROM pg_depend d
 			   WHERE refclassid IN ('pg_class'::regclass, 'pg_type'::regclass)
@@ -336,16 +339,27 @@ BEGIN
 	WITH difference (relation, shard_count, shard, before_name, after_name) AS (
 		SELECT relation, shard_count, shard, remedy.*
 		FROM nodedb.older_shards JOIN pg_class s ON s.oid = shard JOIN pg_class t ON t.oid = relation, LATERAL (
-			SELECT format('REVOKE %s%s ON', CASE WHEN is_granted THEN 'GRANT OPTION FOR ' END,
-						  string_agg(DISTINCT privilege_type, ', ')),
-				   format('FROM %s CASCADE', coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'))
-			FROM (SELECT grantee, privilege_type, bool_or(p.grantor IS NOT NULL) AS is_granted
-				  FROM aclexplode(s.relacl) a LEFT JOIN aclexplode(t.relacl) p USING (grantee, privilege_type)
-				  WHERE grantee NOT IN (s.relowner, t.relowner)
-				  GROUP BY 1, 2 HAVING bool_or(p.is_grantable >= a.is_grantable) IS NOT TRUE) surplus
-			WHERE t.relacl IS NOT NULL OR s.relnamespace <> t.relnamespace
-				  OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl)
-			GROUP BY grantee, is_granted
+			SELECT format('%sREVOKE %s%s ON', 'SET ROLE ' || revoker || '; ',
+						  CASE WHEN is_granted THEN 'GRANT OPTION FOR ' END, string_agg(DISTINCT privilege, ', ')),
+				   format('FROM %s CASCADE%s', coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC'),
+						  CASE WHEN revoker IS NOT NULL THEN '; RESET ROLE' END)
+			FROM (SELECT grantee, privilege_type || column_list AS privilege,
+						 nullif(grantor, s.relowner)::regrole AS revoker, kept.with_option IS NOT NULL AS is_granted
+				  FROM (SELECT '', s.relacl, t.relacl
+						UNION ALL
+						SELECT format(' (%I)', attname), a.attacl, p.attacl
+						FROM pg_attribute a JOIN pg_attribute p USING (attname)
+						WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND NOT a.attisdropped
+					   ) acl (column_list, of_shard, of_table), aclexplode(of_shard) a, LATERAL (
+						SELECT bool_or(is_grantable) AS with_option FROM aclexplode(of_table)
+						WHERE (grantee, privilege_type) = (a.grantee, a.privilege_type)) kept
+				  WHERE grantee NOT IN (s.relowner, t.relowner) AND (kept.with_option >= is_grantable) IS NOT TRUE
+						-- Only its grantor can revoke a privilege, unless it goes with the grantor's own.
+						-- A column's does not go with the shard's, so these commands are printed first.
+						AND (grantor IN (s.relowner, t.relowner) OR (grantor, privilege_type, true) IN (
+							SELECT grantee, privilege_type, is_grantable
+							FROM aclexplode(of_table || CASE WHEN column_list <> '' THEN s.relacl END)))) surplus
+			GROUP BY grantee, revoker, is_granted
 			UNION ALL
 			SELECT 'ALTER TABLE', 'REPLICA IDENTITY DEFAULT' WHERE s.relreplident <> 'd' AND t.relreplident = 'd'
 			UNION ALL
@@ -379,13 +393,27 @@ BEGIN
 		GROUP BY relation, shard_count, before_name, regexp_replace(after_name, '^(REPLICA IDENTITY).*', '\1')
 		HAVING count(*) = shard_count
 		UNION ALL
-		-- A key that was added with ONLY has no effect.
-		SELECT conrelid, format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s;',
-								conrelid::regclass, conname, pg_get_constraintdef(oid))
-		FROM pg_constraint
-		WHERE contype IN ('p', 'u') AND conrelid IN (SELECT relation FROM nodedb.older_shards)
-			  AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = conindid))
-	SELECT string_agg(DISTINCT relation::text, ', '), string_agg(command, E'\n' ORDER BY relation, command)
+		-- The table's index got another comment after a rebuild had copied the former one.
+		SELECT relation, string_agg(format('COMMENT ON INDEX %s IS NULL;', inhrelid::regclass), E'\n' ORDER BY shard)
+		FROM nodedb.older_shards JOIN pg_index ON indrelid = shard JOIN pg_inherits ON inhrelid = indexrelid
+			 JOIN pg_description ON (classoid, objoid) = ('pg_class'::regclass, indexrelid)
+		GROUP BY relation, shard_count, inhparent, description HAVING count(*) = shard_count
+		UNION ALL
+		-- An index or key that was added with ONLY has no effect.
+		SELECT indrelid, concat_ws(' ', CASE WHEN k.oid IS NULL
+			THEN format('DROP INDEX %s; %s;', i.oid::regclass,
+						replace(pg_get_indexdef(i.oid), ' ON ONLY ' || indrelid::regclass, ' ON ' || indrelid::regclass))
+			ELSE format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s;', indrelid::regclass, conname,
+						regexp_replace(pg_get_constraintdef(k.oid), '[^)]*$',
+									   concat(' WITH (' || array_to_string(i.reloptions, ', ') || ')', E'\\&'))) END,
+			'COMMENT ON INDEX ' || i.oid::regclass || ' IS ' || quote_literal(obj_description(i.oid, 'pg_class')) || ';',
+			'COMMENT ON CONSTRAINT ' || quote_ident(conname) || ' ON ' || indrelid::regclass || ' IS '
+				|| quote_literal(obj_description(k.oid, 'pg_constraint')) || ';')
+		FROM pg_index JOIN pg_class i ON i.oid = indexrelid
+			 LEFT JOIN pg_constraint k ON conindid = i.oid AND contype IN ('p', 'u')
+		WHERE indisready AND NOT indisvalid AND indrelid IN (SELECT relation FROM nodedb.older_shards)
+			  AND NOT EXISTS (SELECT FROM pg_inherits WHERE inhparent = i.oid))
+	SELECT string_agg(DISTINCT relation::text, ', '), string_agg(command, E'\n' ORDER BY relation, command !~ '^SET', command)
 		INTO tables, commands FROM missed
 		WHERE relation NOT IN (
 			SELECT relation FROM nodedb.older_shards WHERE obj_description(shard, 'pg_class') IS NOT NULL);

@@ -22,23 +22,32 @@ WHOLE = {
     "alone": "ALTER TABLE ONLY @ ALTER n SET STATISTICS 7",
     "compressed": "ALTER TABLE @ ALTER v SET COMPRESSION pglz",
     "reset": "ALTER TABLE @ ALTER v SET COMPRESSION default",
+    "dropped": "ALTER TABLE @ ALTER v SET COMPRESSION default; ALTER TABLE @ DROP v",
     "captured": "ALTER TABLE @_0 REPLICA IDENTITY FULL; ALTER TABLE @_1 REPLICA IDENTITY FULL",
 }
 MISSED_THE_SHARDS = {
     "revoked": "GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; REVOKE DELETE ON @ FROM clerk",
     "optioned": "GRANT SELECT ON @, @_0, @_1 TO clerk WITH GRANT OPTION;"
                 " REVOKE GRANT OPTION FOR SELECT ON @ FROM clerk",
+    "granted": "GRANT SELECT ON @_0, @_1 TO PUBLIC",  # as by former default privileges
+    "delegated": "CREATE ROLE chief; GRANT ALL ON @, @_0, @_1 TO chief WITH GRANT OPTION;"
+                 " SET ROLE chief; GRANT ALL ON @, @_0, @_1 TO clerk; REVOKE ALL ON @ FROM clerk;"
+                 " RESET ROLE",
+    "columned": "GRANT ALL (n) ON @, @_0, @_1 TO clerk; REVOKE UPDATE (n) ON @ FROM clerk",
+    "hollow": "CREATE INDEX ON ONLY @ (n)",
+    "commented": "CREATE INDEX j ON @ (n);"
+                 " COMMENT ON INDEX j IS 'x'; ALTER TABLE @ ALTER n TYPE bigint;"
+                 " COMMENT ON INDEX j IS 'y'",
     "lacking": "ALTER TABLE ONLY @ ALTER n SET DEFAULT 1",
     "stale": "ALTER TABLE @ ALTER n SET DEFAULT 1; ALTER TABLE ONLY @ ALTER n SET DEFAULT 2",
     "stored": "ALTER TABLE ONLY @ ALTER v SET STORAGE MAIN",
-    "keyed": "ALTER TABLE ONLY @ ADD UNIQUE (t, n)",
+    "keyed": "ALTER TABLE ONLY @ ADD UNIQUE (t, n) WITH (fillfactor = 60)",
     "disabled": "CREATE TRIGGER g BEFORE UPDATE ON @ FOR EACH ROW EXECUTE FUNCTION"
                 " suppress_redundant_updates_trigger(); ALTER TABLE ONLY @ DISABLE TRIGGER g",
     "identified": WHOLE["captured"] + "; ALTER TABLE @ REPLICA IDENTITY USING INDEX @_pkey",
 }
 ON_SHARDS = {
     "tuned": "ALTER INDEX @_0_pkey SET TABLESPACE fast",
-    "granted": "GRANT SELECT ON @_0, @_1 TO PUBLIC",
     "intended": "GRANT SELECT ON @ TO clerk; GRANT ALL ON @_0, @_1 TO clerk;"
                 " COMMENT ON TABLE @_0 IS 'The clerk loads each shard.'",
     "narrowed": "GRANT SELECT ON @, @_0 TO clerk",
@@ -86,6 +95,8 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
         error = str(fails("55000", home.execute, "ALTER EXTENSION nodedb UPDATE"))
         equal([table for table in ALL if "public." + table in error], [*MISSED_THE_SHARDS])
         shop.execute(error.split("their tables:")[1].split("HINT:")[0])
+        equal(shop.value("SELECT reloptions FROM pg_class WHERE relname = 'keyed_t_n_key'"),
+              "{fillfactor=60}")
         fails("42501", shop.execute, "SET ROLE clerk; DELETE FROM revoked_0")
         home.execute("ALTER EXTENSION nodedb UPDATE")
         named = [table for table in ALL if "public." + table in str(home.notices)]

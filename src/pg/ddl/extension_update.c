@@ -9,7 +9,7 @@
  */
 #include "ddl/extension_update.h"
 
-#include "state/member/databases.h"
+#include "state/worker/databases_run.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
 
@@ -17,6 +17,9 @@
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
+
+/* The update to 0.7 may print several commands for each shard. */
+#define DETAIL_BYTES ((Size) 8 * 1024 * 1024)
 
 static bool is_delegated = false; /* this process updates one database for a client */
 
@@ -47,7 +50,8 @@ static void delegate_update(Oid database, char *command)
 	if (context.arg == NULL)
 		return; /* dropped meanwhile */
 	error_context_stack = &context;
-	databases_run(database, update_database, command, strlen(command) + 1);
+	databases_run_with_detail(database, update_database, command, strlen(command) + 1,
+							  DETAIL_BYTES);
 	error_context_stack = context.previous;
 }
 

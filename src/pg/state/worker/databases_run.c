@@ -1,7 +1,7 @@
 /*
  * databases_run.c: calls functions in other databases, and stops the workers there (databases.h).
  */
-#include "state/member/databases.h"
+#include "state/worker/databases_run.h"
 
 #include "background.h"
 #include "hooks.h"
@@ -30,10 +30,11 @@ typedef struct DatabaseCall
 {
 	void (*function)(void *arg); /* valid in every process, because the library is preloaded */
 	Size session_at; /* the offset from `arg` of the caller's description, which may be empty */
-	bool done;		 /* worker, like the following fields */
+	Size detail_at;	 /* likewise, of the detail of the error */
+	Size detail_size;
+	bool done; /* worker, like the following fields */
 	int sqlerrcode;
 	char message[16 * MESSAGE_BYTES]; /* may list tables */
-	char detail[MESSAGE_BYTES];
 	char hint[MESSAGE_BYTES];
 	uint64 arg[FLEXIBLE_ARRAY_MEMBER];
 } DatabaseCall;
@@ -42,18 +43,22 @@ static DatabaseCall *my_call = NULL;
 
 /* ---- calling a function ---- */
 
+static void store_text(char *to, const char *from, Size size)
+{
+	if (from == NULL)
+		from = "";
+	strlcpy(to, from, pg_mbcliplen(from, (int) strlen(from), (int) size - 1) + 1);
+}
+
 void databases_run_emit_log(ErrorData *error)
 {
-	const char *message = error->message != NULL ? error->message : "";
-
 	/* The caller also gets the last warning of an extension script. */
 	if (error->elevel < (creating_extension ? WARNING : ERROR) || my_call == NULL)
 		return;
 	my_call->sqlerrcode = error->sqlerrcode;
-	strlcpy(my_call->message, message,
-			pg_mbcliplen(message, (int) strlen(message), sizeof(my_call->message) - 1) + 1);
-	strlcpy(my_call->detail, error->detail != NULL ? error->detail : "", MESSAGE_BYTES);
-	strlcpy(my_call->hint, error->hint != NULL ? error->hint : "", MESSAGE_BYTES);
+	store_text(my_call->message, error->message, sizeof(my_call->message));
+	store_text((char *) my_call->arg + my_call->detail_at, error->detail, my_call->detail_size);
+	store_text(my_call->hint, error->hint, sizeof(my_call->hint));
 }
 
 static void forget_call(dsm_segment *segment, Datum arg)
@@ -95,7 +100,7 @@ static void terminate_worker(int code, Datum arg)
 	TerminateBackgroundWorker((BackgroundWorkerHandle *) DatumGetPointer(arg));
 }
 
-static void report_result(const DatabaseCall *call, Oid database)
+static void report_result(const DatabaseCall *call, const char *detail, Oid database)
 {
 	if (call->sqlerrcode == 0)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
@@ -103,21 +108,27 @@ static void report_result(const DatabaseCall *call, Oid database)
 						errhint("See the server log.")));
 	ereport(call->done ? WARNING : ERROR,
 			(errcode(call->sqlerrcode), errmsg_internal("%s", call->message),
-			 call->detail[0] != '\0' ? errdetail_internal("%s", call->detail) : 0,
+			 detail[0] != '\0' ? errdetail_internal("%s", detail) : 0,
 			 call->hint[0] != '\0' ? errhint("%s", call->hint) : 0));
 }
 
-void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
-					  Size size)
+static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
+						   Size size, Size detail_size)
 {
 	const char *session = worker_own_kind() == WORKER_NONE ? worker_session_describe(true) : "";
-	dsm_segment *segment = dsm_create(offsetof(DatabaseCall, arg) + size + strlen(session) + 1, 0);
+	Size detail_at = size + strlen(session) + 1;
+	dsm_segment *segment = dsm_create(offsetof(DatabaseCall, arg) + detail_at + detail_size, 0);
 	DatabaseCall *call = dsm_segment_address(segment);
 	dsm_handle handle = dsm_segment_handle(segment);
 	BackgroundWorkerHandle *worker;
 	DatabaseCall result;
+	char *detail;
 
-	*call = (DatabaseCall){.function = function, .session_at = size};
+	*call = (DatabaseCall){.function = function,
+						   .session_at = size,
+						   .detail_at = detail_at,
+						   .detail_size = detail_size};
+	((char *) call->arg)[detail_at] = '\0';
 	memcpy((char *) call->arg + size, session, strlen(session) + 1);
 	if (size > 0)
 		memcpy(call->arg, arg, size);
@@ -135,11 +146,25 @@ void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg)
 	PG_END_ENSURE_ERROR_CLEANUP(terminate_worker, PointerGetDatum(worker));
 	pfree(worker);
 	result = *call;
+	detail = pstrdup((char *) call->arg + detail_at);
 	if (result.done && size > 0)
 		memcpy(arg, call->arg, size);
 	dsm_detach(segment);
 	if (!result.done || ERRCODE_TO_CATEGORY(result.sqlerrcode) == ERRCODE_WARNING)
-		report_result(&result, database);
+		report_result(&result, detail, database);
+	pfree(detail);
+}
+
+void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
+					  Size size)
+{
+	call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES);
+}
+
+void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg, Size size,
+							   Size detail_size)
+{
+	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, detail_size);
 }
 
 void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size)
