@@ -224,10 +224,14 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
             equal(p.sharded.value(whole), "0", sql)
             p.sharded.execute("ROLLBACK")
         p.sharded.execute("ALTER TABLE item_0 ADD CHECK (v > 0)")
+        p.sharded.execute("REVOKE SELECT ON item_0 FROM keeper")
         dump = subprocess.run([BIN + "/pg_dump", "-cv", "-ncustom", c.dsn(2)], check=True,
                               text=True, capture_output=True)
         equal(("v > 0" in dump.stdout, "names of its shards" in dump.stderr), (True, True))
         client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=dump.stdout)
+        for node in c:
+            equal([c.value(node, f"SELECT has_table_privilege('keeper', 'custom.{name}', 'SELECT')")
+                   for name in ("item", "item_0", "item_1")], ["t", "f", "t"])
         p.run("TABLE item")
         for call in "change_shard_count('item', 4, false)", "undistribute_table('item')":
             p.sharded.execute("GRANT SELECT ON item_0 TO keeper")

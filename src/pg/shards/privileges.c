@@ -5,7 +5,7 @@
  *
  * Invariants, after sharding and after each command that changes the table's privileges:
  * 1. A role may read a shard if it may read the table. It gains no right to write there, which would
- *    bypass statement triggers and rules.
+ *    bypass statement triggers and rules. A dump of the shards restores their own privileges instead.
  * 2. A new shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
  *    What its owner grants on it later stays, until a REVOKE on the table names that role.
  * 3. If the table has row security, so have its new shards, without any policy. A shard without it,

@@ -27,6 +27,7 @@
 #include "optimizer/plancat.h"
 #include "parser/scansup.h"
 #include "storage/lmgr.h"
+#include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
@@ -259,6 +260,46 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 											 get_relation_constraint_oid(relid, cmd->name, true)));
 }
 
+/* ---- privileges in a dump of the shards ---- */
+
+/* Such a dump has the privileges of each shard, and revokes only from the owner. */
+static bool restores_privileges_separately(const GrantStmt *stmt)
+{
+	const RoleSpec *grantee;
+	FormData_pg_class table;
+	Oid relid;
+
+	if (!IsA(stmt, GrantStmt) || !restore_is_running() || stmt->objtype != OBJECT_TABLE ||
+		stmt->targtype != ACL_TARGET_OBJECT || list_length(stmt->objects) != 1 ||
+		list_length(stmt->grantees) != 1)
+		return false;
+	relid = RangeVarGetRelid(linitial(stmt->objects), NoLock, true);
+	if (!shard_tree_is_sharded(relid) || !named_shards_were_attached(relid))
+		return false;
+	grantee = linitial(stmt->grantees);
+	return stmt->is_grant ||
+		   (grantee->roletype != ROLESPEC_PUBLIC && nodedb_pg_class(relid, &table) &&
+			get_rolespec_oid(grantee, true) == table.relowner);
+}
+
+/* The record gets no mark, so the other nodes leave out the shards too. */
+static void run_without_shards(UtilityCall *call)
+{
+	static const bool has_mark = false;
+	const bool *outer_mark = shard_tree_replayed_mark;
+
+	PG_TRY();
+	{
+		shard_tree_replayed_mark = &has_mark;
+		utility_next(call);
+	}
+	PG_FINALLY();
+	{
+		shard_tree_replayed_mark = outer_mark;
+	}
+	PG_END_TRY();
+}
+
 /* ---- DROP SCHEMA and DROP OWNED ---- */
 
 /* Returns a list for each table, with its OID and then those of its shards. */
@@ -342,6 +383,11 @@ void shard_statements_utility(UtilityCall *call)
 			(IsA(stmt, DropStmt) && ((DropStmt *) stmt)->removeType == OBJECT_SCHEMA))
 		{
 			drop_without_emptying_tables(call);
+			return;
+		}
+		if (restores_privileges_separately((GrantStmt *) stmt))
+		{
+			run_without_shards(call);
 			return;
 		}
 		if (IsA(stmt, IndexStmt))
