@@ -361,6 +361,10 @@ BEGIN
 							FROM aclexplode(of_table || CASE WHEN column_list <> '' THEN s.relacl END)))) surplus
 			GROUP BY grantee, revoker, is_granted
 			UNION ALL
+			SELECT 'ALTER TABLE', 'ENABLE ROW LEVEL SECURITY' WHERE t.relrowsecurity > s.relrowsecurity AND EXISTS (
+				SELECT FROM pg_attribute, aclexplode(s.relacl || attacl)
+				WHERE attrelid = s.oid AND NOT attisdropped AND grantee NOT IN (s.relowner, t.relowner))
+			UNION ALL
 			SELECT 'ALTER TABLE', 'REPLICA IDENTITY DEFAULT' WHERE s.relreplident <> 'd' AND t.relreplident = 'd'
 			UNION ALL
 			SELECT 'ALTER TABLE', 'REPLICA IDENTITY ' || CASE t.relreplident WHEN 'f' THEN 'FULL' ELSE 'NOTHING' END

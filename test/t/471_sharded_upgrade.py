@@ -18,7 +18,7 @@ WHOLE = {
     "moved": "ALTER TABLE @ SET TABLESPACE fast",
     "retyped": "CREATE INDEX i ON @ (n); COMMENT ON INDEX i IS 'x';"
                " ALTER TABLE @ ALTER n TYPE bigint",
-    "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY, REPLICA IDENTITY FULL",
+    "logged": "ALTER TABLE @ REPLICA IDENTITY FULL",
     "alone": "ALTER TABLE ONLY @ ALTER n SET STATISTICS 7",
     "compressed": "ALTER TABLE @ ALTER v SET COMPRESSION pglz",
     "reset": "ALTER TABLE @ ALTER v SET COMPRESSION default",
@@ -26,6 +26,7 @@ WHOLE = {
     "captured": "ALTER TABLE @_0 REPLICA IDENTITY FULL; ALTER TABLE @_1 REPLICA IDENTITY FULL",
 }
 MISSED_THE_SHARDS = {
+    "secured": "ALTER TABLE @ ENABLE ROW LEVEL SECURITY",
     "revoked": "GRANT ALL ON ALL TABLES IN SCHEMA public TO clerk; REVOKE DELETE ON @ FROM clerk",
     "optioned": "GRANT SELECT ON @, @_0, @_1 TO clerk WITH GRANT OPTION;"
                 " REVOKE GRANT OPTION FOR SELECT ON @ FROM clerk",
@@ -99,6 +100,7 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
               "{fillfactor=60}")
         fails("42501", shop.execute, "SET ROLE clerk; DELETE FROM revoked_0")
         home.execute("ALTER EXTENSION nodedb UPDATE")
+        fails("42501", shop.execute, "SET ROLE clerk; TABLE secured_0")
         named = [table for table in ALL if "public." + table in str(home.notices)]
         equal(named, [*ON_SHARDS, "sold"])
         fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
