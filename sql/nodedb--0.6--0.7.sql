@@ -430,6 +430,11 @@ BEGIN
 				   'TABLE on one of the shards instead. pg_dump then keeps writing a partitioned table.';
 	END IF;
 END $$;
+
+-- Without this, pg_read_all_data would bypass the table's policies on shards that nobody was granted.
+UPDATE pg_catalog.pg_class s SET relrowsecurity = true
+	FROM older_shards JOIN whole_tables('{}') USING (relation) JOIN pg_catalog.pg_class t ON t.oid = relation
+	WHERE s.oid = shard AND t.relrowsecurity > s.relrowsecurity;
 DROP VIEW older_shards;
 
 -- Shards in group 1 had no label, and may have any name. Those that their table has left behind get the

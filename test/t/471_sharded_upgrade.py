@@ -54,7 +54,8 @@ ON_SHARDS = {
     "narrowed": "GRANT SELECT ON @, @_0 TO clerk",
     "uneven": "ALTER TABLE @_0 ALTER v SET COMPRESSION default",
 }
-ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS, "sold": "ALTER TABLE @ OWNER TO clerk"}
+ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS, "private": MISSED_THE_SHARDS["secured"],
+       "sold": "ALTER TABLE @ OWNER TO clerk"}
 
 
 def check_restores(c, session, partitioned):
@@ -101,6 +102,7 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
         fails("42501", shop.execute, "SET ROLE clerk; DELETE FROM revoked_0")
         home.execute("ALTER EXTENSION nodedb UPDATE")
         fails("42501", shop.execute, "SET ROLE clerk; TABLE secured_0")
+        fails("42501", shop.execute, "SET ROLE pg_read_all_data; TABLE private_0")
         named = [table for table in ALL if "public." + table in str(home.notices)]
         equal(named, [*ON_SHARDS, "sold"])
         fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
