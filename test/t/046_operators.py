@@ -215,6 +215,15 @@ def leaders_move_at_a_word_to_any_node(c):
 
 
 @test
+def leaders_are_balanced_right_after_a_restart(c):
+    c.execute(1, "SELECT nodedb.transfer_leadership(1, 1)")
+    c.stop(2)
+    c.start(2)
+    poll("its connection", lambda: "3 of 3 voters" in c.value(1, "SELECT nodedb.status()"))
+    c.execute(1, "SELECT nodedb.balance_leadership()")
+
+
+@test
 def a_slow_commit_is_explained(c):
     with Session(c, 1, "SET nodedb.stop_at = 'before-turn'") as slow:
         slow.start("INSERT INTO kept VALUES (1)")

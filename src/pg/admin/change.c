@@ -63,6 +63,9 @@ NodedbCommand *command_begin_change(NodeChangeKind kind, NdNodeId node, uint32 n
 	c = command_begin();
 	c->change = (NodeChange){.kind = kind, .node = node, .number = number};
 	c->timeout_ms = leads ? 4 * nodedb_election_timeout : nodedb_commit_timeout;
+	/* Balancing passes over a node for four election timeouts after it connects (node/balance.c). */
+	if (kind == NODE_CHANGE_BALANCE)
+		c->timeout_ms *= 3;
 	return c;
 }
 
