@@ -1,4 +1,6 @@
 """Runs generated scripts (query_generator.py) on a cluster and on a plain server."""
+import re
+
 import collections
 
 import pq
@@ -11,7 +13,11 @@ RESET = ("RESET session_authorization; RESET ALL; DEALLOCATE ALL; CLOSE ALL;"
 
 
 def create_schema(session, distributed):
-    session.execute(query_schema.OBJECTS)
+    objects = query_schema.OBJECTS
+    if not session.execute("SELECT 1 FROM pg_collation WHERE collprovider = 'i'"
+                           " AND collname = 'en-x-icu'"):  # a build without ICU
+        objects = re.sub(r"\(provider = icu.*\)", "(locale = 'C')", objects)
+    session.execute(objects)
     if distributed:
         session.execute(query_schema.DISTRIBUTION)
     session.execute(query_schema.CONTENTS)
