@@ -834,10 +834,11 @@ bool certifier_is_waiting(const Certifier *c, TxnId txn)
 
 bool certifier_advisory(const Certifier *c, uint64_t i, CertifierAdvisory *out)
 {
-	const AdvisoryLock *l = &c->advisory.locks[i];
+	const AdvisoryLock *l;
 
 	if (i >= c->advisory.n_locks)
 		return false;
+	l = &c->advisory.locks[i];
 	*out = (CertifierAdvisory) {.lock = l->lock, .database = l->database, .session = l->txn, .index = l->index, .waits = l->waits};
 	return true;
 }
