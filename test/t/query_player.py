@@ -1,8 +1,8 @@
 """Runs generated scripts (query_generator.py) on a cluster and on a plain server."""
+import collections
 import re
 
-import collections
-
+import postgres
 import pq
 import query_generator
 import query_schema
@@ -14,8 +14,7 @@ RESET = ("RESET session_authorization; RESET ALL; DEALLOCATE ALL; CLOSE ALL;"
 
 def create_schema(session, distributed):
     objects = query_schema.OBJECTS
-    if not session.execute("SELECT 1 FROM pg_collation WHERE collprovider = 'i'"
-                           " AND collname = 'en-x-icu'"):  # a build without ICU
+    if not postgres.has_icu():
         objects = re.sub(r"\(provider = icu.*\)", "(locale = 'C')", objects)
     session.execute(objects)
     if distributed:
