@@ -234,7 +234,7 @@ WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
 HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
    AND count(DISTINCT (
-	s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, s.relreplident, s.relrowsecurity,
+	s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, s.relreplident,
 	ARRAY(SELECT unnest(coalesce(s.relacl, acldefault('r', s.relowner)))::text ORDER BY 1),
 	ARRAY(SELECT (attcompression, ARRAY(SELECT unnest(attacl)::text ORDER BY 1))::text
 		  FROM pg_attribute WHERE attrelid = s.oid AND attnum > 0 AND NOT attisdropped ORDER BY attname),
@@ -245,7 +245,7 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 		  ORDER BY 1))::text) = 1
    AND NOT bool_or(
 	s.relname ~ ANY (patterns)
-	OR s.relrowsecurity > t.relrowsecurity OR s.relforcerowsecurity
+	OR s.relrowsecurity <> t.relrowsecurity OR s.relforcerowsecurity
 	OR s.relreplident NOT IN ('d', t.relreplident)
 	OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(s.relacl)
 			   WHERE grantee NOT IN (s.relowner, t.relowner)
@@ -290,7 +290,24 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 									 WHERE (n.oid, b.name) = (i.relnamespace, i.relname)))
 	OR EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND indisready AND NOT indisvalid)) $$;
 COMMENT ON FUNCTION whole_tables IS 'The sharded tables that pg_dump writes as plain ones (internal).';
-GRANT EXECUTE ON FUNCTION whole_tables TO PUBLIC;
+
+-- Returns all shards of each table whose privileges or row security would change one of them.
+CREATE FUNCTION shards_with_own_access() RETURNS TABLE (shard oid, lacks_row_security boolean)
+	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+SELECT unnest(array_agg(s.oid)), bool_or(t.relrowsecurity > s.relrowsecurity)
+FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = 'h'
+	 JOIN pg_inherits ON inhparent = t.oid JOIN pg_class s ON s.oid = inhrelid
+GROUP BY t.oid
+HAVING nodedb.shard_parent_name(min(s.oid)) IS NOT NULL AND bool_or(t.relrowsecurity > s.relrowsecurity OR EXISTS (
+	SELECT FROM (SELECT t.relacl, coalesce(s.relacl, acldefault('r', s.relowner)) WHERE t.relacl IS NOT NULL
+				 UNION ALL
+				 SELECT p.attacl, a.attacl FROM pg_attribute p JOIN pg_attribute a USING (attname)
+				 WHERE (p.attrelid, a.attrelid) = (t.oid, s.oid) AND p.attacl IS NOT NULL AND NOT p.attisdropped
+				) acl (of_table, of_shard)
+	WHERE EXISTS (SELECT FROM (SELECT * FROM aclexplode(of_table) UNION ALL SELECT * FROM aclexplode(of_shard)) item
+				  WHERE privilege_type = 'SELECT' OR grantee = t.relowner GROUP BY item HAVING count(*) = 1))) $$;
+COMMENT ON FUNCTION shards_with_own_access IS 'Compares privileges for pg_dump (internal).';
+GRANT EXECUTE ON FUNCTION whole_tables, shards_with_own_access TO PUBLIC;
 
 -- ---- commands that missed the shards under release 0.6 ----
 
@@ -333,7 +350,8 @@ DECLARE
 	tables text;
 	commands text;
 BEGIN
-	IF current_setting('session_replication_role') = 'replica' THEN
+	IF current_setting('session_replication_role') = 'replica'
+	   AND (SELECT backend_type FROM pg_stat_get_activity(pg_backend_pid())) IS DISTINCT FROM 'client backend' THEN
 		RETURN; -- the origin has accepted the update
 	END IF;
 	WITH difference (relation, shard_count, shard, before_name, after_name) AS (
@@ -407,7 +425,7 @@ BEGIN
 		SELECT indrelid, concat_ws(' ', CASE WHEN k.oid IS NULL
 			THEN format('DROP INDEX %s; %s;', i.oid::regclass,
 						replace(pg_get_indexdef(i.oid), ' ON ONLY ' || indrelid::regclass, ' ON ' || indrelid::regclass))
-			ELSE format('ALTER TABLE %s DROP CONSTRAINT %I, ADD CONSTRAINT %2$I %s;', indrelid::regclass, conname,
+			ELSE 'ALTER TABLE ' || indrelid::regclass || format(' DROP CONSTRAINT %I, ADD CONSTRAINT %1$I %s;', conname,
 						regexp_replace(pg_get_constraintdef(k.oid), '[^)]*$',
 									   concat(' WITH (' || array_to_string(i.reloptions, ', ') || ')', E'\\&'))) END,
 			'COMMENT ON INDEX ' || i.oid::regclass || ' IS ' || quote_literal(obj_description(i.oid, 'pg_class')) || ';',
@@ -432,9 +450,13 @@ BEGIN
 END $$;
 
 -- Without this, pg_read_all_data would bypass the table's policies on shards that nobody was granted.
-UPDATE pg_catalog.pg_class s SET relrowsecurity = true
-	FROM older_shards JOIN whole_tables('{}') USING (relation) JOIN pg_catalog.pg_class t ON t.oid = relation
-	WHERE s.oid = shard AND t.relrowsecurity > s.relrowsecurity;
+UPDATE pg_catalog.pg_class SET relrowsecurity = true WHERE oid IN (
+	SELECT unnest(array_agg(shard))
+	FROM older_shards JOIN pg_catalog.pg_class s ON s.oid = shard JOIN pg_catalog.pg_class t ON t.oid = relation
+	GROUP BY relation
+	HAVING bool_and(t.relrowsecurity > s.relrowsecurity AND pg_catalog.obj_description(shard, 'pg_class') IS NULL
+		AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute, pg_catalog.aclexplode(s.relacl || attacl)
+						WHERE attrelid = s.oid AND NOT attisdropped AND grantee NOT IN (s.relowner, t.relowner))));
 DROP VIEW older_shards;
 
 -- Shards in group 1 had no label, and may have any name. Those that their table has left behind get the
@@ -445,6 +467,30 @@ INSERT INTO pg_catalog.pg_depend
 		 JOIN pg_catalog.pg_class s ON s.oid = inhrelid JOIN pg_catalog.pg_class t ON t.oid = inhparent
 		 JOIN pg_catalog.pg_am a ON a.oid = s.relam AND amname = 'nodedb'
 	WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner) AND shard_parent_name(s.oid) IS NULL;
+
+-- The catalogs do not tell such shards from an application's own partitions, which must stay visible.
+DO $$
+DECLARE
+	tables text;
+	commands text;
+BEGIN
+	SELECT string_agg(relation::text, ', '), string_agg(format('SELECT nodedb.place_table(%L, 1);', relation), E'\n')
+	INTO tables, commands FROM (
+		SELECT inhparent::regclass AS relation
+		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
+			 JOIN pg_class s ON s.oid = inhrelid LEFT JOIN pg_am a ON a.oid = s.relam
+		WHERE partnatts = 1 AND partexprs IS NULL
+		GROUP BY inhparent
+		HAVING bool_and(amname IS NOT DISTINCT FROM 'nodedb' AND s.relname ~ '_[0-9]+$'
+						AND s.oid NOT IN (SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb'))) unlabeled;
+	IF commands IS NOT NULL THEN
+		RAISE WARNING 'in database "%", these tables in group 1 remain partitioned tables: %',
+					  current_database(), tables
+			USING DETAIL = 'As under release 0.6, listings and dumps show their partitions, and pg_restore -t must '
+						   'name them.',
+				  HINT = E'For those that create_distributed_table() has sharded, run in that database:\n' || commands;
+	END IF;
+END $$;
 
 -- What remains is another schema or owner, or the result of a command that named a shard.
 DO $$

@@ -164,3 +164,9 @@ List *shard_tree_parse_label(const char *label)
 	}
 	return groups;
 }
+
+bool shard_tree_is_access_note(const char *label)
+{
+	return label != NULL && (strcmp(label, SHARD_TREE_OWN_PRIVILEGES) == 0 ||
+							 strcmp(label, SHARD_TREE_OWN_ROW_SECURITY) == 0);
+}

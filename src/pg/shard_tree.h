@@ -17,6 +17,9 @@
 
 /* The label of a partitioned table's distribution column is this prefix and a list of groups. */
 #define SHARD_TREE_LABEL_PREFIX "shards "
+/* The labels that a restore may put on a shard's row type (shards/own_access.h). */
+#define SHARD_TREE_OWN_PRIVILEGES "own privileges"
+#define SHARD_TREE_OWN_ROW_SECURITY SHARD_TREE_OWN_PRIVILEGES " and row security"
 
 extern bool nodedb_show_shards;
 extern bool nodedb_shard_triggers;
@@ -53,5 +56,6 @@ extern List *shard_tree_leaves(Oid relid);
 extern void shard_tree_label(Oid shard, NdGroupId group);
 /* The groups in a column's label, as integers, or NIL if it is no such label. */
 extern List *shard_tree_parse_label(const char *label);
+extern bool shard_tree_is_access_note(const char *label);
 
 #endif

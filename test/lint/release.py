@@ -47,7 +47,5 @@ def own_tables_keep_their_columns():
     """A node that joins has the newest script, and replays rows that older ones have seen."""
     for name in glob.glob("sql/nodedb--*.sql"):
         with open(name, encoding="utf-8") as file:
-            # With %s, it is a command that the update prints for a user's table.
-            for found in re.findall(r"ALTER TABLE (?!%s )\S+ (?:ADD|DROP|ALTER|RENAME)\b",
-                                    file.read()):
+            for found in re.findall(r"ALTER TABLE \S+ (?:ADD|DROP|ALTER|RENAME)\b", file.read()):
                 yield "%s: %s: make another table instead" % (name, found)

@@ -240,6 +240,35 @@ def a_dump_keeps_what_belongs_to_a_shard(c):
 
 
 @test
+def a_restore_keeps_the_access_to_each_shard(c):
+    def access(node):
+        return c.execute(node, """
+            SELECT relrowsecurity, has_table_privilege('reader', oid, 'SELECT')
+            FROM pg_class WHERE oid IN ('guarded.item_0'::regclass, 'guarded.item_1'::regclass)
+            ORDER BY relname""")
+
+    def restore(text, *expected):
+        client("psql", "-Xq", "-v", "ON_ERROR_STOP=1", c.dsn(1), text=text)
+        for node in c:
+            equal(["".join(row) for row in access(node)], list(expected))
+
+    enable = "ALTER TABLE guarded.item ENABLE ROW LEVEL SECURITY;"
+    with schema(c, "guarded", "CREATE TABLE item (t int)", changes_shards=True) as p:
+        p.shard("item")
+        p.sharded.execute(enable + "GRANT SELECT ON item TO reader")
+        for change, *expected in (("ALTER TABLE item_0 DISABLE ROW LEVEL SECURITY", "ft", "tt"),
+                                  ("ALTER TABLE item_1 DISABLE ROW LEVEL SECURITY", "ft", "ft"),
+                                  ("REVOKE ALL ON item_0, item_1 FROM reader", "ff", "ff")):
+            check_warns(p, change, "as a partitioned table")
+            dump = client("pg_dump", "-c", "-tguarded.item", c.dsn(2))
+            restore(dump, *expected)
+        migration = dump.split("DROP TABLE")[0] + enable
+        restore(migration, "tf", "tf")
+        of_release_0_6 = dump.replace("; own privileges and row security", "")
+        restore(of_release_0_6, "tt", "tt")
+
+
+@test
 def resharding_spares_the_altered_shards_of_other_tables(c):
     tables = "named", "follows", "clustered", "old", "checked", "viewed", "granted"
     with schema(c, "spared", "", changes_shards=True) as p:
@@ -251,7 +280,7 @@ def resharding_spares_the_altered_shards_of_other_tables(c):
         p.run("CREATE INDEX sorted ON clustered (t)", "CLUSTER clustered USING sorted",
               "GRANT SELECT ON old TO PUBLIC", "ALTER TABLE old ENABLE ROW LEVEL SECURITY")
         for shard in "old_0", "old_1":  # as release 0.6 leaves them after commands on the table
-            p.sharded.execute(f"ALTER TABLE {shard} DISABLE ROW LEVEL SECURITY, OWNER TO reader;"
+            p.sharded.execute(f"ALTER TABLE {shard} OWNER TO reader;"
                               f"ALTER TABLE {shard} SET SCHEMA public")
         p.run("INSERT INTO old SELECT generate_series(1, 9)")
         text = client("pg_dump", "-c", "-tspared.old", "-tspared.clustered", c.dsn(1))

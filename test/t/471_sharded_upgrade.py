@@ -61,7 +61,7 @@ ALL = {**WHOLE, **MISSED_THE_SHARDS, **ON_SHARDS, "private": MISSED_THE_SHARDS["
 def check_restores(c, session, partitioned):
     dsn = c.dsn(1) + " dbname=shop"
     archive = subprocess.check_output([released.BIN + "/pg_dump", "-Fc", dsn])
-    for table in ALL:
+    for table in *ALL, "unlabeled":
         names = [table + "_0", table + "_1"] if table in partitioned else [table]
         session.execute("TRUNCATE " + table)
         subprocess.run([released.BIN + "/pg_restore", "-ad", dsn, *("-t" + n for n in names)],
@@ -80,9 +80,11 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
             old.execute(f"INSERT INTO {table} SELECT generate_series(1, 9)")
             old.execute(f"SELECT nodedb.create_distributed_table('{table}', 't', 2)")
             old.execute(command.replace("@", table))
-        old.execute("CREATE SCHEMA former; CREATE TABLE former.unlabeled AS SELECT 1 t")
+        old.execute("CREATE SCHEMA former; "
+                    "CREATE TABLE former.unlabeled AS SELECT generate_series(1, 9) t")
         old.execute("SELECT nodedb.create_distributed_table('former.unlabeled', 't', 1)")
         old.execute("ALTER TABLE former.unlabeled SET SCHEMA public")
+        old.execute("ALTER TABLE unlabeled ENABLE ROW LEVEL SECURITY")
         old.execute("CREATE SCHEMA renamed; CREATE TABLE renamed.free AS SELECT 1 t")
         old.execute("SELECT nodedb.create_distributed_table('renamed.free', 't', 1)")
         old.execute("ALTER TABLE renamed.free SET SCHEMA public;"
@@ -94,6 +96,9 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
         c.wait_ready()
     with c.connect(1) as home, c.connect(2, database="shop") as shop:
         fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
+        shop.execute("SET session_replication_role = replica")
+        fails("55000", shop.execute, "ALTER EXTENSION nodedb UPDATE")
+        shop.execute("RESET session_replication_role")
         error = str(fails("55000", home.execute, "ALTER EXTENSION nodedb UPDATE"))
         equal([table for table in ALL if "public." + table in error], [*MISSED_THE_SHARDS])
         shop.execute(error.split("their tables:")[1].split("HINT:")[0])
@@ -107,11 +112,12 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
         equal(named, [*ON_SHARDS, "sold"])
         fails("2BP01", shop.execute, "DROP SCHEMA renamed CASCADE")
         shop.execute("ALTER TABLE free DETACH PARTITION renamed.part; DROP SCHEMA renamed CASCADE")
-        equal("public.unlabeled" in str(home.notices), True)
+        equal(str(home.notices).count("public.unlabeled"), 2, "its schema, and its label")
         fails("2BP01", shop.execute, "DROP SCHEMA former CASCADE")
         shop.execute("SELECT nodedb.place_table('unlabeled', 1)")
         shop.execute("ALTER TABLE unlabeled SET SCHEMA public; DROP SCHEMA former CASCADE")
-        equal(shop.value("TABLE unlabeled"), "1")
+        equal(shop.value("SELECT count(*) FROM unlabeled"), "9")
+        fails("42501", shop.execute, "SET ROLE pg_read_all_data; TABLE unlabeled_0")
         check_restores(c, shop, ON_SHARDS)
 
 

@@ -1034,6 +1034,9 @@ classify_label(DdlCommand *c)
 		(stmt->provider == NULL || strcmp(stmt->provider, PLACEMENT_PROVIDER) == 0) && (stmt->label == NULL || shard_tree_parse_label(stmt->label) != NIL) &&
 		add_range(c, makeRangeVarFromNameList(list_delete_last(list_copy((List *) stmt->object)))))
 		by_found(c);
+	if (stmt->objtype == OBJECT_TYPE && stmt->provider != NULL && strcmp(stmt->provider, PLACEMENT_PROVIDER) == 0 &&
+		shard_tree_is_access_note(stmt->label) && add_range(c, makeRangeVarFromNameList(castNode(TypeName, stmt->object)->names)))
+		by_found(c);
 	if (place_schema_is_label(stmt) && OidIsValid(add_object(c, OBJECT_SCHEMA, stmt->object).objectId))
 		by_found(c);
 	if (ddl_is_placement(stmt) && add_range(c, makeRangeVarFromNameList((List *) stmt->object)))

@@ -27,6 +27,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_type.h"
 #include "commands/seclabel.h"
 #include "commands/tablecmds.h"
 #include "fmgr.h"
@@ -188,6 +189,9 @@ check_label(const ObjectAddress *object, const char *label)
 {
 	if (object->classId == RelationRelationId && object->objectSubId > 0 && get_rel_relkind(object->objectId) == RELKIND_PARTITIONED_TABLE &&
 		shard_tree_parse_label(label) != NIL && shard_tree_is_supported())
+		return;
+	if (object->classId == TypeRelationId && shard_tree_is_access_note(label) && shard_tree_is_supported() &&
+		nodedb_relid_is_distributed(get_typ_typrelid(object->objectId)))
 		return;
 	placement_check(object, label);
 	if (label != NULL && strcmp(label, PLACEMENT_LOCAL) != 0 && placement_of_label(label) == 0)

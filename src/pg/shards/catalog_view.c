@@ -3,6 +3,7 @@
  */
 #include "catalog_view.h"
 
+#include "placement.h"
 #include "shard_tree.h"
 #include "util/hash_table.h"
 
@@ -91,6 +92,12 @@ static const ViewedRelation *view_relation(FmgrInfo *function, Oid relid, Catalo
 	return known;
 }
 
+static Datum with_note(const char *label, const char *note)
+{
+	return CStringGetTextDatum(placement_of_label(label) != 0 ? psprintf("%s; %s", label, note)
+															  : label);
+}
+
 /* shard_view(value, relation, question, view) returns the value, or what replaces it. */
 Datum nodedb_shard_view(PG_FUNCTION_ARGS)
 {
@@ -119,6 +126,8 @@ Datum nodedb_shard_view(PG_FUNCTION_ARGS)
 			return column == Anum_pg_seclabel_label	   ? PointerGetDatum(viewed->label)
 				   : column == Anum_pg_seclabel_objoid ? ObjectIdGetDatum(viewed->labeled_table)
 													   : Int32GetDatum(viewed->labeled_column);
+		if (replaced_columns[question].type == TEXTOID && viewed->note != NULL && !PG_ARGISNULL(0))
+			return with_note(TextDatumGetCString(PG_GETARG_DATUM(0)), viewed->note);
 	}
 	fcinfo->isnull = PG_ARGISNULL(0);
 	return PG_GETARG_DATUM(0);

@@ -29,6 +29,7 @@ typedef struct ViewedRelation
 	text *label;
 	Oid labeled_table;
 	AttrNumber labeled_column;
+	const char *note; /* for the label of a shard that is dumped itself (own_access.h) */
 } ViewedRelation;
 
 extern void catalog_view_apply(Query *query, CatalogView view);
@@ -39,7 +40,7 @@ extern Var *catalog_view_column_beside(const Var *column, AttrNumber number, Oid
 
 extern bool shard_dump_is_running(void);
 extern void shard_dump_adapt_query(Query *query, bool database_has_shards);
-/* Returns NULL unless the relation is a merged table of this dump, or one of its shards. */
+/* Returns NULL unless the relation is a merged table of this dump, its shard, or has a note. */
 extern const ViewedRelation *shard_dump_find(Oid relid);
 /* Whether the table is sharded, and its shards have nothing of their own. */
 extern bool shard_dump_is_whole(Oid relid);

@@ -25,6 +25,7 @@
 #include "commands/defrem.h"
 #include "commands/policy.h"
 #include "commands/tablecmds.h"
+#include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
@@ -229,6 +230,27 @@ static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt 
 	return true;
 }
 
+/* Release 0.6 labeled no shard in group 1, so such a table counts as sharded from its first label. */
+static bool place_partition(const UtilityCall *call, SecLabelStmt *stmt)
+{
+	Oid relid;
+
+	if (stmt->objtype != OBJECT_TABLE)
+		return false;
+	relid = shard_tree_parent(
+		RangeVarGetRelid(makeRangeVarFromNameList((List *) stmt->object), NoLock, true));
+	if (!OidIsValid(relid) || shard_tree_is_sharded(relid))
+		return false;
+	run_instead(call, (Node *) stmt, call->context);
+	if (is_sharded(relid))
+	{
+		shard_privileges_adopt(relid);
+		if (MyBackendType == B_BACKEND)
+			named_shards_warn(list_make1_oid(relid));
+	}
+	return true;
+}
+
 /* ---- names of indexes ---- */
 
 /*
@@ -328,6 +350,8 @@ void shard_commands_utility(UtilityCall *call)
 				  alter_table(call, (AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterObjectSchemaStmt))
 		is_done = move_to_schema(call, (AlterObjectSchemaStmt *) stmt);
+	else if (IsA(stmt, SecLabelStmt))
+		is_done = place_partition(call, (SecLabelStmt *) stmt);
 	else if (IsA(stmt, AlterEnumStmt))
 		enum_key_check_command((AlterEnumStmt *) stmt);
 	else if (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_TABCONSTRAINT)

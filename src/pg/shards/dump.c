@@ -248,15 +248,39 @@ bool shard_dump_is_whole(Oid relid)
 	return tables != NIL && shard_tree_is_sharded(relid);
 }
 
+/* Every label has the note, because a restore skips those whose data group is missing. */
+static void add_access_notes(HTAB *relations)
+{
+	if (SPI_connect() != SPI_OK_CONNECT ||
+		SPI_execute("SELECT * FROM nodedb.shards_with_own_access()", true, 0) != SPI_OK_SELECT)
+		elog(ERROR, "nodedb: could not compare the privileges of shards");
+	for (uint64 i = 0; i < SPI_tuptable->numvals; i++)
+	{
+		Datum values[2];
+		bool nulls[2];
+		Oid shard;
+
+		heap_deform_tuple(SPI_tuptable->vals[i], SPI_tuptable->tupdesc, values, nulls);
+		shard = DatumGetObjectId(values[0]);
+		add_relation(relations, (ViewedRelation){shard, .note = DatumGetBool(values[1])
+																	? SHARD_TREE_OWN_ROW_SECURITY
+																	: SHARD_TREE_OWN_PRIVILEGES});
+	}
+	SPI_finish();
+}
+
 static void choose_tables(void)
 {
 	HTAB *relations = hash_table_create("nodedb dumped tables", 64, sizeof(Oid),
 										sizeof(ViewedRelation), TopTransactionContext);
 	List *tables =
-		find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext), InvalidOid);
+		nodedb_show_shards
+			? NIL
+			: find_whole_tables(makeArrayResult(dump.patterns, CurrentMemoryContext), InvalidOid);
 	Rights caller = rights_of_nodedb(NULL);
 	ListCell *cell;
 
+	add_access_notes(relations); /* merging a table replaces them */
 	foreach (cell, tables)
 	{
 		((Candidate *) lfirst(cell))->relations = relations;
@@ -281,7 +305,7 @@ void shard_dump_adapt_query(Query *query, bool database_has_shards)
 	if (dump.relations == NULL && !database_has_shards)
 		return;
 	begin_dump();
-	if (dump.relations == NULL && !nodedb_show_shards && !IsBinaryUpgrade && lists_tables(query))
+	if (dump.relations == NULL && !IsBinaryUpgrade && lists_tables(query))
 		choose_tables();
 	if (dump.relations == NULL)
 		(void) change_patterns((Node *) query, NULL);
@@ -301,7 +325,7 @@ void shard_dump_check_locked(const LockStmt *stmt)
 		/* Even a dump without rows would lack the bounds and indexes of the former shards. */
 		if (get_rel_relispartition(relid))
 			resharded_check(relid, GetTransactionSnapshot());
-		if (shard_dump_find(relid) == NULL && shard_tree_is_sharded(relid))
+		if (!nodedb_show_shards && shard_dump_find(relid) == NULL && shard_tree_is_sharded(relid))
 			ereport(WARNING,
 					(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
 							get_rel_name(relid)),

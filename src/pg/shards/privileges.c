@@ -5,7 +5,7 @@
  *
  * Invariants, after sharding and after each command that changes the table's privileges:
  * 1. A role may read a shard if it may read the table. It gains no right to write there, which would
- *    bypass statement triggers and rules. A dump of the shards restores their own privileges instead.
+ *    bypass statement triggers and rules. A restore keeps what was revoked on a shard (own_access.h).
  * 2. A new shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
  *    What its owner grants on it later stays, until a REVOKE on the table names that role.
  * 3. If the table has row security, so have its new shards, without any policy. A shard without it,
@@ -186,6 +186,17 @@ static void pass_to_shards(Oid relid, const GrantStmt *stmt)
 void shard_privileges_pass_down(Oid relid)
 {
 	pass_to_shards(relid, NULL);
+}
+
+void shard_privileges_adopt(Oid relid)
+{
+	FormData_pg_class table;
+	ListCell *cell;
+
+	if (nodedb_pg_class(relid, &table) && table.relrowsecurity)
+		foreach (cell, find_inheritance_children(relid, AccessShareLock))
+			enable_row_security(lfirst_oid(cell));
+	pass_to_shards(relid, &(GrantStmt){.is_grant = true});
 }
 
 /* ON ALL TABLES IN SCHEMA includes the shards by itself. */

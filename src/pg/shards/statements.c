@@ -7,6 +7,7 @@
 
 #include "catalog_view.h"
 #include "overloads.h"
+#include "own_access.h"
 #include "ddl/restore_local.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
@@ -27,7 +28,6 @@
 #include "optimizer/plancat.h"
 #include "parser/scansup.h"
 #include "storage/lmgr.h"
-#include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
@@ -260,46 +260,6 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 											 get_relation_constraint_oid(relid, cmd->name, true)));
 }
 
-/* ---- privileges in a dump of the shards ---- */
-
-/* Such a dump has the privileges of each shard, and revokes only from the owner. */
-static bool restores_privileges_separately(const GrantStmt *stmt)
-{
-	const RoleSpec *grantee;
-	FormData_pg_class table;
-	Oid relid;
-
-	if (!IsA(stmt, GrantStmt) || !restore_is_running() || stmt->objtype != OBJECT_TABLE ||
-		stmt->targtype != ACL_TARGET_OBJECT || list_length(stmt->objects) != 1 ||
-		list_length(stmt->grantees) != 1)
-		return false;
-	relid = RangeVarGetRelid(linitial(stmt->objects), NoLock, true);
-	if (!shard_tree_is_sharded(relid) || !named_shards_were_attached(relid))
-		return false;
-	grantee = linitial(stmt->grantees);
-	return stmt->is_grant ||
-		   (grantee->roletype != ROLESPEC_PUBLIC && nodedb_pg_class(relid, &table) &&
-			get_rolespec_oid(grantee, true) == table.relowner);
-}
-
-/* The record gets no mark, so the other nodes leave out the shards too. */
-static void run_without_shards(UtilityCall *call)
-{
-	static const bool has_mark = false;
-	const bool *outer_mark = shard_tree_replayed_mark;
-
-	PG_TRY();
-	{
-		shard_tree_replayed_mark = &has_mark;
-		utility_next(call);
-	}
-	PG_FINALLY();
-	{
-		shard_tree_replayed_mark = outer_mark;
-	}
-	PG_END_TRY();
-}
-
 /* ---- DROP SCHEMA and DROP OWNED ---- */
 
 /* Returns a list for each table, with its OID and then those of its shards. */
@@ -385,11 +345,8 @@ void shard_statements_utility(UtilityCall *call)
 			drop_without_emptying_tables(call);
 			return;
 		}
-		if (restores_privileges_separately((GrantStmt *) stmt))
-		{
-			run_without_shards(call);
+		if (own_access_restore(call))
 			return;
-		}
 		if (IsA(stmt, IndexStmt))
 			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
