@@ -468,33 +468,10 @@ INSERT INTO pg_catalog.pg_depend
 		 JOIN pg_catalog.pg_am a ON a.oid = s.relam AND amname = 'nodedb'
 	WHERE (s.relnamespace, s.relowner) <> (t.relnamespace, t.relowner) AND shard_parent_name(s.oid) IS NULL;
 
--- The catalogs do not tell such shards from an application's own partitions, which must stay visible.
+-- From other databases, only the last warning reaches the client, so one warning says what remains.
 DO $$
 DECLARE
-	tables text;
-	commands text;
-BEGIN
-	SELECT string_agg(relation::text, ', '), string_agg(format('SELECT nodedb.place_table(%L, 1);', relation), E'\n')
-	INTO tables, commands FROM (
-		SELECT inhparent::regclass AS relation
-		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
-			 JOIN pg_class s ON s.oid = inhrelid LEFT JOIN pg_am a ON a.oid = s.relam
-		WHERE partnatts = 1 AND partexprs IS NULL
-		GROUP BY inhparent
-		HAVING bool_and(amname IS NOT DISTINCT FROM 'nodedb' AND s.relname ~ '_[0-9]+$'
-						AND s.oid NOT IN (SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb'))) unlabeled;
-	IF commands IS NOT NULL THEN
-		RAISE WARNING 'in database "%", these tables in group 1 remain partitioned tables: %',
-					  current_database(), tables
-			USING DETAIL = 'As under release 0.6, listings and dumps show their partitions, and pg_restore -t must '
-						   'name them.',
-				  HINT = E'For those that create_distributed_table() has sharded, run in that database:\n' || commands;
-	END IF;
-END $$;
-
--- What remains is another schema or owner, or the result of a command that named a shard.
-DO $$
-DECLARE
+	-- Another schema or owner, or the result of a command that named a shard.
 	altered text := string_agg(DISTINCT inhparent::regclass::text, ', ')
 		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
 			 JOIN pg_class s ON s.oid = inhrelid JOIN pg_class t ON t.oid = inhparent
@@ -503,12 +480,25 @@ DECLARE
 				 AND (s.relname ~ '_[0-9]+$' OR s.oid IN (SELECT objoid FROM pg_seclabel))
 			  OR inhparent NOT IN (SELECT relation FROM nodedb.whole_tables('{}'))
 				 AND nodedb.shard_parent_name(s.oid) IS NOT NULL;
+	-- The catalogs do not tell unlabeled shards from an application's partitions, which must stay visible.
+	calls text := string_agg(format('SELECT nodedb.place_table(%L, 1);', relation), E'\n' ORDER BY relation) FROM (
+		SELECT inhparent::regclass AS relation
+		FROM pg_partitioned_table JOIN pg_inherits ON inhparent = partrelid AND partstrat = 'h'
+			 JOIN pg_class s ON s.oid = inhrelid LEFT JOIN pg_am a ON a.oid = s.relam
+		WHERE partnatts = 1 AND partexprs IS NULL
+		GROUP BY inhparent
+		HAVING bool_and(amname IS NOT DISTINCT FROM 'nodedb' AND s.relname ~ '_[0-9]+$'
+						AND s.oid NOT IN (SELECT objoid FROM pg_seclabel WHERE provider = 'nodedb'))) unlabeled;
 BEGIN
-	IF altered IS NOT NULL THEN
-		RAISE WARNING 'in database "%", these tables differ from their shards: %', current_database(), altered
-			USING DETAIL = 'Unless only the schema or owner differs, pg_dump still writes them as partitioned '
-						   'tables, so pg_restore -t must also name their shards.',
-				  HINT = 'If SET SCHEMA or OWNER TO has missed the shards under release 0.6, repeat it.';
+	IF coalesce(altered, calls) IS NOT NULL THEN
+		RAISE WARNING 'in database "%", pg_dump may still write some sharded tables as partitioned tables',
+					  current_database()
+			USING DETAIL = concat_ws(E'\n',
+					'These tables differ from their shards: ' || altered
+						|| '. If SET SCHEMA or OWNER TO has missed the shards under release 0.6, repeat it.',
+					'Tables whose shards are all in group 1 remain partitioned tables. Run these calls in that '
+						|| E'database, except for tables that you have partitioned yourself:\n' || calls),
+				  HINT = 'For a partitioned table, pg_restore -t must also name the shards, as under release 0.6.';
 	END IF;
 END $$;
 

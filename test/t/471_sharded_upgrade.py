@@ -114,7 +114,7 @@ def the_update_hides_no_shard_that_a_command_has_missed(c):
         shop.execute("ALTER TABLE free DETACH PARTITION renamed.part; DROP SCHEMA renamed CASCADE")
         equal(str(home.notices).count("public.unlabeled"), 2, "its schema, and its label")
         fails("2BP01", shop.execute, "DROP SCHEMA former CASCADE")
-        shop.execute("SELECT nodedb.place_table('unlabeled', 1)")
+        shop.execute(home.notices[-1].split("yourself:")[1].split("HINT:")[0])
         shop.execute("ALTER TABLE unlabeled SET SCHEMA public; DROP SCHEMA former CASCADE")
         equal(shop.value("SELECT count(*) FROM unlabeled"), "9")
         fails("42501", shop.execute, "SET ROLE pg_read_all_data; TABLE unlabeled_0")
