@@ -269,6 +269,20 @@ def a_restore_keeps_the_access_to_each_shard(c):
 
 
 @test
+def placing_partitions_keeps_their_privileges(c):
+    with schema(c, "placed", "", changes_shards=True) as p:
+        p.run("CREATE TABLE h (t int) PARTITION BY HASH (t)")
+        p.sharded.execute("SET nodedb.default_data_group = 1")
+        p.run("CREATE TABLE h_0 PARTITION OF h FOR VALUES WITH (MODULUS 1, REMAINDER 0)",
+              "INSERT INTO h VALUES (1)", "ALTER TABLE h ENABLE ROW LEVEL SECURITY",
+              "GRANT SELECT (t) ON h_0 TO reader")
+        check_warns(p, "SELECT nodedb.place_table('h', 2)", "keep their own privileges")
+        p.sharded.execute("GRANT USAGE ON SCHEMA placed TO reader")
+        for node in c:
+            equal(c.value(node, "SET LOCAL ROLE reader; TABLE placed.h_0"), "1")
+
+
+@test
 def resharding_spares_the_altered_shards_of_other_tables(c):
     tables = "named", "follows", "clustered", "old", "checked", "viewed", "granted"
     with schema(c, "spared", "", changes_shards=True) as p:

@@ -242,12 +242,19 @@ static bool place_partition(const UtilityCall *call, SecLabelStmt *stmt)
 	if (!OidIsValid(relid) || shard_tree_is_sharded(relid))
 		return false;
 	run_instead(call, (Node *) stmt, call->context);
-	if (is_sharded(relid))
-	{
-		shard_privileges_adopt(relid);
-		if (MyBackendType == B_BACKEND)
-			named_shards_warn(list_make1_oid(relid));
-	}
+	if (!is_sharded(relid))
+		return true;
+	shard_privileges_adopt(relid);
+	if (MyBackendType == B_BACKEND && !shard_dump_is_whole(relid))
+		ereport(WARNING,
+				(errmsg("the partitions of table \"%s\" are now shards, but keep their own "
+						"privileges and properties",
+						get_rel_name(relid)),
+				 errdetail(
+					 "An earlier REVOKE or ENABLE ROW LEVEL SECURITY on the table may have missed "
+					 "them. While they differ from it, pg_restore -t must also name them."),
+				 errhint("Repeat such commands on the table. To list the shards, set "
+						 "nodedb.show_shards.")));
 	return true;
 }
 

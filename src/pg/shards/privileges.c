@@ -188,6 +188,32 @@ void shard_privileges_pass_down(Oid relid)
 	pass_to_shards(relid, NULL);
 }
 
+static bool has_grantee(int cache, HeapTuple row, AttrNumber column, const List *owners)
+{
+	bool is_null = true;
+	Datum stored = row != NULL ? SysCacheGetAttr(cache, row, column, &is_null) : 0;
+	Acl *acl = is_null ? make_empty_acl() : DatumGetAclP(stored);
+
+	for (int i = 0; i < ACL_NUM(acl); i++)
+		if (!list_member_oid(owners, ACL_DAT(acl)[i].ai_grantee))
+			return true;
+	return false;
+}
+
+static bool is_granted_to_others(Oid shard, Oid table_owner)
+{
+	HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(shard));
+	const FormData_pg_class *form = (Form_pg_class) GETSTRUCT(row);
+	List *owners = list_make2_oid(table_owner, form->relowner);
+
+	for (AttrNumber number = 1; number <= form->relnatts; number++)
+		if (has_grantee(ATTNUM, SearchSysCacheCopyAttNum(shard, number), Anum_pg_attribute_attacl,
+						owners))
+			return true;
+	return has_grantee(RELOID, row, Anum_pg_class_relacl, owners);
+}
+
+/* Row security would lock out a role that uses a partition by its name. */
 void shard_privileges_adopt(Oid relid)
 {
 	FormData_pg_class table;
@@ -195,7 +221,8 @@ void shard_privileges_adopt(Oid relid)
 
 	if (nodedb_pg_class(relid, &table) && table.relrowsecurity)
 		foreach (cell, find_inheritance_children(relid, AccessShareLock))
-			enable_row_security(lfirst_oid(cell));
+			if (!is_granted_to_others(lfirst_oid(cell), table.relowner))
+				enable_row_security(lfirst_oid(cell));
 	pass_to_shards(relid, &(GrantStmt){.is_grant = true});
 }
 
