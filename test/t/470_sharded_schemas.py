@@ -280,6 +280,10 @@ def placing_partitions_keeps_their_privileges(c):
         p.sharded.execute("GRANT USAGE ON SCHEMA placed TO reader")
         for node in c:
             equal(c.value(node, "SET LOCAL ROLE reader; TABLE placed.h_0"), "1")
+        p.run("ALTER TABLE h_0 ENABLE ROW LEVEL SECURITY",
+              "CREATE POLICY wider ON h_0 USING (true)",
+              "GRANT SELECT ON h TO keeper",
+              "SELECT has_table_privilege('keeper', 'h_0', 'SELECT')")
 
 
 @test

@@ -33,6 +33,7 @@ extern void shard_privileges_pass_down(Oid relid);
 /* For partitions that have just become shards. They keep what they were granted. */
 extern void shard_privileges_adopt(Oid relid);
 extern void shard_privileges_follow_grant(const GrantStmt *stmt);
+extern bool shard_privileges_have_policies(Oid shard);
 /* Raise an error for a shard that a query names, and whose rows row security would all hide. */
 extern void shard_privileges_check_policies(Oid relid);
 

@@ -23,7 +23,6 @@
 #include "catalog/pg_inherits.h"
 #include "commands/comment.h"
 #include "commands/defrem.h"
-#include "commands/policy.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -99,15 +98,6 @@ static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, O
 	return part;
 }
 
-static bool has_own_policies(Oid shard)
-{
-	Relation rel = table_open(shard, NoLock);
-	bool has_policies = relation_has_policies(rel);
-
-	table_close(rel, NoLock);
-	return has_policies;
-}
-
 static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd,
 						 LOCKMODE mode)
 {
@@ -120,7 +110,8 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 	else if (cmd->subtype != AT_AddConstraint)
 	{
 		foreach (cell, shards)
-			if (cmd->subtype != AT_DisableRowSecurity || !has_own_policies(lfirst_oid(cell)))
+			if (cmd->subtype != AT_DisableRowSecurity ||
+				!shard_privileges_have_policies(lfirst_oid(cell)))
 				shard_commands_alter(call, lfirst_oid(cell),
 									 with_index_of_shard(cmd, relid, lfirst_oid(cell)));
 	}
@@ -253,7 +244,8 @@ static bool place_partition(const UtilityCall *call, SecLabelStmt *stmt)
 				 errdetail(
 					 "An earlier REVOKE or ENABLE ROW LEVEL SECURITY on the table may have missed "
 					 "them. While they differ from it, pg_restore -t must also name them."),
-				 errhint("Repeat such commands on the table. To list the shards, set "
+				 errhint("Unless roles use the shards by name, repeat such commands on the table. "
+						 "To list the shards, set "
 						 "nodedb.show_shards.")));
 	return true;
 }

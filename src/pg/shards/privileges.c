@@ -9,11 +9,12 @@
  * 2. A new shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
  *    What its owner grants on it later stays, until a REVOKE on the table names that role.
  * 3. If the table has row security, so have its new shards, without any policy. A shard without it,
- *    such as one of release 0.6, gains no privileges.
+ *    such as one of release 0.6, or with policies of its own, gains no privileges.
  */
 #include "as_table.h"
 
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -21,6 +22,7 @@
 #include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_policy.h"
 #include "rewrite/rowsecurity.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
@@ -145,6 +147,16 @@ static void enable_row_security(Oid shard)
 	table_close(catalog, RowExclusiveLock);
 }
 
+bool shard_privileges_have_policies(Oid shard)
+{
+	SysScanDesc scan = catalog_scan_by_oid(PolicyRelationId, PolicyPolrelidPolnameIndexId,
+										   Anum_pg_policy_polrelid, shard);
+	bool found = systable_getnext(scan) != NULL;
+
+	catalog_scan_end(scan);
+	return found;
+}
+
 static void pass_to_shard(HeapTuple table_row, Oid shard, const GrantStmt *stmt)
 {
 	const FormData_pg_class *table = (Form_pg_class) GETSTRUCT(table_row);
@@ -154,8 +166,9 @@ static void pass_to_shard(HeapTuple table_row, Oid shard, const GrantStmt *stmt)
 
 	if (row == NULL || ((Form_pg_class) GETSTRUCT(row))->relowner != table->relowner)
 		return;
-	passing.may_gain =
-		stmt == NULL || !table->relrowsecurity || ((Form_pg_class) GETSTRUCT(row))->relrowsecurity;
+	passing.may_gain = stmt == NULL || !table->relrowsecurity ||
+					   (((Form_pg_class) GETSTRUCT(row))->relrowsecurity &&
+						!shard_privileges_have_policies(shard));
 	pass_acl(object, &passing, table_row,
 			 SearchSysCacheLockedCopy1(RELOID, ObjectIdGetDatum(shard)));
 	if (table->relrowsecurity && stmt == NULL)
