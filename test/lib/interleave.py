@@ -215,6 +215,8 @@ class Site:
                         SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts
                         UNION ALL SELECT format('DROP SCHEMA %I CASCADE', nspname)
                         FROM pg_namespace WHERE nspname !~ '^(pg_|nodedb|information_schema)'
+                        UNION ALL SELECT format('DROP FOREIGN DATA WRAPPER %I CASCADE', fdwname)
+                        FROM pg_foreign_data_wrapper
                         UNION ALL SELECT format('DROP OWNED BY %1$I; DROP ROLE %1$I', rolname)
                         FROM pg_roles WHERE rolname ~ '^regress_'"""):
                     query(connection, sql)
@@ -312,8 +314,8 @@ class ClusterSite(Site):
             session.pid) or [(None, None)]
         if event == "SafeSnapshot":     # SERIALIZABLE READ ONLY DEFERRABLE
             return set()
-        # A session that waits for its branch may be waiting for a lock there.
-        if event_type != "Lock" and not (self.remote and event_type == "Extension"):
+        # A branch, or a node that prepares the session's schema change, may be waiting for a lock.
+        if event_type not in ("Lock", "Extension"):
             return None
         if self.has_locks_view:
             found = query(monitor, "SELECT blocker_node, blocker_pid FROM nodedb.locks "
