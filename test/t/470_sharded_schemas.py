@@ -282,7 +282,8 @@ def placing_partitions_keeps_their_privileges(c):
             equal(c.value(node, "SET LOCAL ROLE reader; TABLE placed.h_0"), "1")
         p.run("ALTER TABLE h_0 ENABLE ROW LEVEL SECURITY",
               "CREATE POLICY wider ON h_0 USING (true)",
-              "GRANT SELECT ON h TO keeper",
+              "GRANT SELECT ON h TO keeper", "ALTER TABLE h DISABLE ROW LEVEL SECURITY",
+              "GRANT SELECT ON h TO PUBLIC",
               "SELECT has_table_privilege('keeper', 'h_0', 'SELECT')")
 
 

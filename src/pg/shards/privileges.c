@@ -166,9 +166,10 @@ static void pass_to_shard(HeapTuple table_row, Oid shard, const GrantStmt *stmt)
 
 	if (row == NULL || ((Form_pg_class) GETSTRUCT(row))->relowner != table->relowner)
 		return;
-	passing.may_gain = stmt == NULL || !table->relrowsecurity ||
-					   (((Form_pg_class) GETSTRUCT(row))->relrowsecurity &&
-						!shard_privileges_have_policies(shard));
+	passing.may_gain =
+		stmt == NULL ||
+		(!shard_privileges_have_policies(shard) &&
+		 (!table->relrowsecurity || ((Form_pg_class) GETSTRUCT(row))->relrowsecurity));
 	pass_acl(object, &passing, table_row,
 			 SearchSysCacheLockedCopy1(RELOID, ObjectIdGetDatum(shard)));
 	if (table->relrowsecurity && stmt == NULL)
