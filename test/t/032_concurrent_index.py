@@ -684,6 +684,26 @@ def parallel_builds_choose_different_names(c):
 
 
 @long_test
+def the_signal_for_a_lost_attempt_does_not_cancel_the_next(c):
+	tables = ["same" * 15 + str(n) for n in range(2)]
+	make(c, ";".join("CREATE TABLE %s (v int)" % table for table in tables))
+	kicks = "SELECT value FROM nodedb.metrics WHERE name = 'nodedb_kicked_total'"
+	with Session(c, 1, SKIP_LOCKS, "SET nodedb.stop_at = 'index-announced'") as one, Session(c, 2, SKIP_LOCKS) as two, \
+			c.connect(1, consistency="local") as monitor:
+		before = monitor.value(kicks)
+		one.start("CREATE INDEX CONCURRENTLY ON %s (v)" % tables[0])
+		stopped(c, 1, "index-announced", one.pid)
+		two.start("CREATE INDEX CONCURRENTLY ON %s (v)" % tables[1])
+		poll("the guard's signal", lambda: monitor.value(kicks) != before, SECONDS)
+
+		def has_ended():
+			monitor.execute("SELECT nodedb.continue_from('index-announced')")
+			return not monitor.execute("SELECT FROM pg_stat_get_activity($1) WHERE state = 'active'", one.pid)
+		poll("the end of the first build", has_ended, SECONDS)
+		equal([one.end(), two.end()], ["ok", "ok"])
+
+
+@long_test
 def build_follows_a_rename_while_a_node_is_down(c):
 	make(c, "CREATE TABLE uw (v int)")
 	with built(c, "CREATE INDEX CONCURRENTLY uw_v ON uw (v)") as session:

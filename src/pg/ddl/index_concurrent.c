@@ -427,6 +427,9 @@ static void announce_parts(void *arg)
 
 	foreach (lc, ((Build *) arg)->parts)
 		announce(lfirst(lc));
+	HOLD_INTERRUPTS();
+	STOP_EVENT("index-announced");
+	RESUME_INTERRUPTS();
 }
 
 static Datum names_of_parts(const Build *b)
@@ -1030,6 +1033,7 @@ static bool run_build(Build *b)
 		forget_adoption();
 		MemoryContextSwitchTo(context);
 		error = CopyErrorData();
+		(void) session_take_kick(error);
 		FlushErrorState();
 		AbortCurrentTransaction();
 		/* Interrupts stay enabled, because the applier may need a row that this session has locked. */

@@ -257,21 +257,17 @@ static ErrorData *
 clean_up(Statement *s, int failures)
 {
 	ErrorData  *e;
-	bool		kicked;
 
 	MemoryContextSwitchTo(s->context);
 	e = CopyErrorData();
 	FlushErrorState();
-	kicked = session_take_kick(e);
+	(void) session_take_kick(e);
 	if (s->committed)
 		e->sqlerrcode = ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN;
 	else if (is_conflict(e) && nodedb_reserve_after > 0 && failures >= nodedb_reserve_after)
 		lock_first_note(&s->first_locks);
 	AbortCurrentTransaction();
 	jit_reset_after_error();
-	/* The guard signals again and again until the transaction is gone: none of that is meant for the next one. */
-	if (kicked)
-		QueryCancelPending = false;
 	StartTransactionCommand();
 	MemoryContextSwitchTo(s->context);
 	return e;

@@ -332,7 +332,7 @@ is_kick(const ErrorData *edata)
 
 /*
  * Parsing and planning lock tables before the transaction is announced, so the guard can cancel a transaction that it
- * cannot doom. Timeouts and maintenance commands have their own messages, and keep them.
+ * cannot doom, and that may be announced by the time it notices. Timeouts and maintenance commands have their own messages, and keep them.
  */
 static bool
 is_unannounced_kick(const ErrorData *edata)
@@ -340,7 +340,7 @@ is_unannounced_kick(const ErrorData *edata)
 	NodedbSlot *slot;
 	bool		is_kicked;
 
-	if (touched || edata->sqlerrcode != ERRCODE_QUERY_CANCELED || pg_lxid(MyProc) == InvalidLocalTransactionId ||
+	if (commit_outcome_open() || edata->sqlerrcode != ERRCODE_QUERY_CANCELED || pg_lxid(MyProc) == InvalidLocalTransactionId ||
 		edata->message_id == NULL || strcmp(edata->message_id, "canceling statement due to user request") != 0)
 		return false;
 	slot = nodedb_my_slot();
@@ -423,6 +423,16 @@ session_raise_kicked(void)
 
 /* ---- transaction callbacks ---- */
 
+/* The guard repeats its signal until the transaction ends. The last one must not cancel the statement's next transaction. */
+static void
+discard_kick_signal(void)
+{
+	pg_usleep(1);				/* a system call delivers the signal */
+	QueryCancelPending = false;
+	if (get_timeout_indicator(STATEMENT_TIMEOUT, false))
+		QueryCancelPending = InterruptPending = true;
+}
+
 static void
 end_of_transaction(void)
 {
@@ -434,6 +444,8 @@ end_of_transaction(void)
 		slot->lxid = 0;
 		slot->committing = false;
 		SpinLockRelease(&slot->kick_lock);
+		if (session_is_doomed())
+			discard_kick_signal();
 		touched = false;
 	}
 	row_locks_forget(true);
