@@ -180,13 +180,17 @@ static void put_input(StringInfo out, Oid type, Datum value, bool is_null)
 void message_put_inputs(StringInfo out, const List *inputs, int count, const Bitmapset *withheld,
 						ExprContext *context)
 {
+	NullableDatum *values = palloc0(count * sizeof(NullableDatum));
+
+	/* Encoding comes last, so that it notices if an input has altered the type of an earlier one. */
+	for (int i = 0; i < count; i++)
+		if (!bms_is_member(i, withheld))
+			values[i].value =
+				ExecEvalExprSwitchContext(list_nth(inputs, i), context, &values[i].isnull);
 	pq_sendint32(out, count);
 	for (int i = 0; i < count; i++)
 	{
-		ExprState *input = list_nth(inputs, i);
-		Oid type = exprType((Node *) input->expr);
-		bool is_null;
-		Datum value;
+		Oid type = exprType((Node *) ((ExprState *) list_nth(inputs, i))->expr);
 
 		if (bms_is_member(i, withheld))
 		{
@@ -194,9 +198,9 @@ void message_put_inputs(StringInfo out, const List *inputs, int count, const Bit
 			pq_sendbyte(out, INPUT_WITHHELD);
 			continue;
 		}
-		value = ExecEvalExprSwitchContext(input, context, &is_null);
-		put_input(out, type, value, is_null);
+		put_input(out, type, values[i].value, values[i].isnull);
 	}
+	pfree(values);
 }
 
 void message_get_input(StringInfo in, ParamExternData *input)
