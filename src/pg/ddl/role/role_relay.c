@@ -386,7 +386,9 @@ static void report_commit(RoleRelay *f)
 	StringInfoData request;
 
 	STOP_EVENT("roles-committed");
-	begin_request(&request, RELAY_COMMITTED);
+	/* Describing the session would read the catalogs after the transaction has ended. */
+	initStringInfo(&request);
+	pq_sendbyte(&request, RELAY_COMMITTED);
 	(void) call_worker(f, &request);
 }
 
