@@ -5,7 +5,8 @@
  * setting empty, as it is outside tests, an event costs one branch.
  *
  *   backend   reserved           a schema change owns what it will lock, and has not run
- *             index-built        CREATE INDEX CONCURRENTLY: every node has it, and it is no part of the schema yet
+ *             index-announced    CREATE INDEX CONCURRENTLY has written its rows, and has not committed; no interrupt is served here
+ *             index-built        ... every node has it, and it is no part of the schema yet
  *             index-looked       ... and the early look for duplicates, of a unique one, is over
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
