@@ -102,6 +102,21 @@ def a_waiting_role_command_lets_migrations_pass(c):
 
 
 @test
+def pg_blocking_pids_shows_a_wait_in_the_lock_service(c):
+    make(c, "CREATE TABLE watched (id int)")
+    lock = "BEGIN; LOCK watched IN SHARE UPDATE EXCLUSIVE MODE"
+    for node in c:
+        with Client(c, node) as holder, Client(c, node) as waiter:
+            holder.execute(lock)
+            waiter.start(lock)
+            poll("the blocker", lambda: local(c, node, "SELECT pg_blocking_pids($1)", waiter.pid)
+                 == "{%d}" % holder.pid, SECONDS)
+            holder.execute("COMMIT")
+            equal(waiter.end(), "ok")
+            equal(local(c, node, "SELECT pg_blocking_pids($1)", waiter.pid), "{}")
+
+
+@test
 def an_idle_migration_is_waited_for_visibly(c):
     """The waiter has keys already, and waits for longer than nodedb.commit_timeout."""
     with Client(c, 1, "shop", "app") as idle, Client(c, 1, "shop") as near, \

@@ -52,6 +52,8 @@ extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel
 	nodedb_pg_terminate_backend;
 /* operate/settings/change.c */
 extern Replacement settings_reload_conf;
+/* admin/blocking_pids.c */
+extern Replacement blocking_pids_list, blocking_pids_include;
 /* shards/listing.c */
 extern Replacement listing_index_definition;
 /* sizes.c */
@@ -125,6 +127,8 @@ static const Redirection redirections[] = {
 	{F_PG_INDEXES_SIZE, sizes_indexes_size, SINCE_0_6},
 	{F_PG_TOTAL_RELATION_SIZE, sizes_total_relation_size, SINCE_0_6},
 	{F_PG_RELATION_FILEPATH, sizes_relation_filepath, SINCE_0_6},
+	{F_PG_BLOCKING_PIDS, blocking_pids_list, SINCE_0_7},
+	{F_PG_ISOLATION_TEST_SESSION_IS_BLOCKED, blocking_pids_include, SINCE_0_7},
 	{F_PG_GET_INDEXDEF_OID, listing_index_definition, SINCE_0_7},
 	{F_PG_GET_INDEXDEF_OID_INT4_BOOL, listing_index_definition, SINCE_0_7},
 };
