@@ -52,7 +52,7 @@ extern Replacement nodedb_pg_notify, nodedb_publication_tables, nodedb_pg_cancel
 	nodedb_pg_terminate_backend;
 /* operate/settings/change.c */
 extern Replacement settings_reload_conf;
-/* admin/blocking_pids.c */
+/* locks/blocking_pids.c */
 extern Replacement blocking_pids_list, blocking_pids_include;
 /* shards/listing.c */
 extern Replacement listing_index_definition;

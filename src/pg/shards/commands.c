@@ -245,8 +245,7 @@ static bool place_partition(const UtilityCall *call, SecLabelStmt *stmt)
 					 "An earlier REVOKE or ENABLE ROW LEVEL SECURITY on the table may have missed "
 					 "them. While they differ from it, pg_restore -t must also name them."),
 				 errhint("Unless roles use the shards by name, repeat such commands on the table. "
-						 "To list the shards, set "
-						 "nodedb.show_shards.")));
+						 "To list the shards, set nodedb.show_shards.")));
 	return true;
 }
 

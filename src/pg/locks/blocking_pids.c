@@ -5,7 +5,8 @@
  * 1. The result has only processes of this node, because process IDs are not unique across nodes.
  * 2. The cluster is asked only about a process that waits for a lock outside PostgreSQL's lock manager.
  */
-#include "locks/shown.h"
+#include "shown.h"
+
 #include "shmem.h"
 
 #include "catalog/pg_type.h"
