@@ -280,7 +280,7 @@ static void choose_tables(void)
 	Rights caller = rights_of_nodedb(NULL);
 	ListCell *cell;
 
-	add_access_notes(relations); /* merging a table replaces them */
+	add_access_notes(relations); /* merge_table() overwrites those of the shards that it hides */
 	foreach (cell, tables)
 	{
 		((Candidate *) lfirst(cell))->relations = relations;

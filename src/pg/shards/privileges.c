@@ -5,11 +5,13 @@
  *
  * Invariants, after sharding and after each command that changes the table's privileges:
  * 1. A role may read a shard if it may read the table. It gains no right to write there, which would
- *    bypass statement triggers and rules. A restore keeps what was revoked on a shard (own_access.h).
+ *    bypass statement triggers and rules. Only a dump that has the shards as partitions keeps what
+ *    was revoked on them (own_access.h).
  * 2. A new shard has no privilege that its table lacks, such as one from ALTER DEFAULT PRIVILEGES.
  *    What its owner grants on it later stays, until a REVOKE on the table names that role.
  * 3. If the table has row security, so have its new shards, without any policy. A shard without it,
- *    such as one of release 0.6, or with policies of its own, gains no privileges.
+ *    such as one of release 0.6, gains no privileges.
+ * 4. A shard with policies of its own gains no privileges either, but keeps those that it has.
  */
 #include "as_table.h"
 
