@@ -22,6 +22,7 @@
 #include "session/read.h"
 #include "state/commit/lock_sessions.h"
 #include "transaction_end.h"
+#include "util/cancel_signal.h"
 #include "util/hash_table.h"
 #include "util/own_locks.h"
 
@@ -201,10 +202,7 @@ static bool acquire_interruptibly(EntryKey lock, bool of_session, bool wait)
 	PG_END_TRY();
 	/* The signal came too late. An error now would hide a session-level lock from the application. */
 	if (lock_sessions_end_acquisition())
-	{
-		pg_usleep(1); /* a system call delivers the signal */
-		QueryCancelPending = false;
-	}
+		cancel_signal_discard();
 	return acquired;
 }
 

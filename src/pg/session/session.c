@@ -30,6 +30,7 @@
 #include "serial.h"
 #include "subscription.h"
 #include "transaction_end.h"
+#include "util/cancel_signal.h"
 #include "util/process_mode.h"
 #include "util/relcache_callbacks.h"
 #include "capture/index_values.h"
@@ -423,16 +424,6 @@ session_raise_kicked(void)
 
 /* ---- transaction callbacks ---- */
 
-/* The guard repeats its signal until the transaction ends. The last one must not cancel the statement's next transaction. */
-static void
-discard_kick_signal(void)
-{
-	pg_usleep(1);				/* a system call delivers the signal */
-	QueryCancelPending = false;
-	if (get_timeout_indicator(STATEMENT_TIMEOUT, false))
-		QueryCancelPending = InterruptPending = true;
-}
-
 static void
 end_of_transaction(void)
 {
@@ -444,8 +435,9 @@ end_of_transaction(void)
 		slot->lxid = 0;
 		slot->committing = false;
 		SpinLockRelease(&slot->kick_lock);
+		/* The guard repeats its signal until now. The last one must not cancel the statement's next transaction. */
 		if (session_is_doomed())
-			discard_kick_signal();
+			cancel_signal_discard();
 		touched = false;
 	}
 	row_locks_forget(true);
