@@ -4,6 +4,8 @@
 test/pg-suite/across-nodes and test/differential compare the details with a plain server. This file
 has what they lack: nodedb.locks, load, several groups, large transactions and the settings.
 """
+import itertools
+
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
 from lock_sessions import SECONDS, Load, Sessions
 from workers import paused
@@ -270,6 +272,25 @@ def a_deadlock_has_one_victim(c):
                 ring[i].wait_for(ring[i + 1], statements[i + 1] + "; ROLLBACK")
             ring[2].connection.send(statements[0] + "; ROLLBACK")
             equal(sorted(session.outcome() for session in ring), ["40P01", "ok", "ok"], kind)
+
+
+@test
+def a_cycle_through_the_queue_of_a_table_has_no_victim(c):
+    make_counters(c, "wanted")
+    make_counters(c, "chain")
+    update = "UPDATE chain SET n = n + 1 WHERE id = %d"
+    for nodes in itertools.product((1, 2), repeat=3):
+        with Sessions(c) as s:
+            strong = s.on(1, "BEGIN")
+            holder = s.on(nodes[0], "BEGIN; SELECT FROM wanted")
+            middle = s.on(nodes[1], "BEGIN; " + update % 1)
+            queued = s.on(nodes[2], "BEGIN; " + update % 2)
+            strong.wait_for(holder, "LOCK wanted; COMMIT")
+            holder.wait_for(middle, update % 1 + "; COMMIT")
+            middle.wait_for(queued, update % 2 + "; COMMIT")
+            queued.connection.send("SELECT FROM wanted; COMMIT")
+            equal([one.outcome() for one in (queued, middle, holder, strong)], ["ok"] * 4,
+                  f"nodes {nodes}")
 
 
 @test

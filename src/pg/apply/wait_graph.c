@@ -210,6 +210,13 @@ static bool is_queue_worker(const Collection *c, int pid)
 	return false;
 }
 
+static bool visit_blocks(const SharedVisit *visit, const LockInstanceData *waiter)
+{
+	return is_on_table(waiter, visit) && visit->state != VISIT_INACTIVE &&
+		   visit->state != VISIT_LEFT &&
+		   DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), waiter->waitLockMode);
+}
+
 /* Returns the table's hash if some visit has it, and otherwise 0. */
 static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *waiter)
 {
@@ -222,8 +229,7 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 		if (!is_on_table(waiter, visit))
 			continue;
 		table = visit->spec.table;
-		if (visit->state != VISIT_INACTIVE && visit->state != VISIT_LEFT &&
-			DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), waiter->waitLockMode))
+		if (visit_blocks(visit, waiter))
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = visit->id.node,
@@ -233,12 +239,13 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 	return table;
 }
 
-static bool serves_a_visit(const Collection *c, int pid)
+/* The waiter's edge to the visit stands for such a process, and lets a cycle end without a victim. */
+static bool serves_a_visit(const Collection *c, int pid, const LockInstanceData *waiter)
 {
 	for (uint32 i = 0; i < c->visit_count; i++)
 		if (c->visits[i].id.node == nodedb_shared->self &&
 			locks_owner_pid(c->visits[i].id.owner) == (uint32) pid &&
-			c->visits[i].state == VISIT_ACTIVE)
+			(c->visits[i].state == VISIT_ACTIVE || visit_blocks(&c->visits[i], waiter)))
 			return true;
 	return is_applier(pid) || is_queue_worker(c, pid);
 }
@@ -276,7 +283,7 @@ static void add_edges_to_processes(const Collection *c, const LockInstanceData *
 				other->locktag.locktag_type == LOCKTAG_RELATION &&
 				DoLockModesConflict(other->waitLockMode, waiter->waitLockMode) &&
 				!wait_graph_holds_conflicting(waiter, other->waitLockMode) &&
-				!serves_a_visit(c, other->pid) && !passes_queue(c, waiter);
+				!serves_a_visit(c, other->pid, waiter) && !passes_queue(c, waiter);
 		if (holds || ahead)
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
