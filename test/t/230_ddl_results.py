@@ -206,6 +206,44 @@ def other_values_travel_as_rows(c):
 
 
 @test
+def the_hash_of_an_enum_comes_from_the_origin(c):
+    make(c, "CREATE TYPE shade AS ENUM ('dark', 'light')",
+         "CREATE TABLE shaded AS SELECT 'dark'::shade AS s, 0 AS n")
+    for change in ("ADD a int GENERATED ALWAYS AS (hashenum(s)) STORED",
+                   "ADD b int8 GENERATED ALWAYS AS (hash_record_extended((1, s), 0)) STORED",
+                   "ADD c int DEFAULT hashenum('light'::shade)",
+                   "ALTER n TYPE int USING hash_array(ARRAY[s])"):
+        migrate(c, "ALTER TABLE shaded " + change)
+        same_everywhere(c, "shaded")
+    split = "CREATE TABLE split (s %s) PARTITION BY LIST ((hash_array(s) & 1))"
+    fails("0A000", migrate, c, split % "shade[]")
+    migrate(c, split % "int[]")
+
+
+@test
+def a_row_type_keeps_the_fields_that_a_key_compares(c):
+    for rest, is_ordered in (("(v duo PRIMARY KEY)", True), ("(v duo[] UNIQUE)", True),
+                             ("(v nest); CREATE INDEX ON keyed (v)", True),
+                             ("(n int); CREATE INDEX ON keyed (((n, n)::duo))", True),
+                             ("(v duo) PARTITION BY RANGE (v)", True),
+                             ("(v duo); CREATE INDEX ON keyed USING hash (v)", False),
+                             ("(v duo) PARTITION BY HASH (v)", False)):
+        make(c, "CREATE DOMAIN digit AS int; CREATE TYPE duo AS (a digit, b int);"
+             " CREATE TYPE nest AS (d duo); CREATE TABLE keyed " + rest)
+        add = "ALTER TYPE duo ADD ATTRIBUTE z "
+        for change in ("ALTER TYPE duo DROP ATTRIBUTE b", add + "json", add + "money"):
+            fails("0A000", migrate, c, change)
+        if is_ordered:
+            migrate(c, add + "text")
+        else:
+            fails("0A000", migrate, c, add + "text")
+            fails("0A000", migrate, c, "DROP DOMAIN digit CASCADE")
+        migrate(c, "DROP TYPE digit, duo, nest CASCADE", "DROP TABLE IF EXISTS keyed")
+    make(c, "CREATE TYPE duo AS (a int, b int); CREATE TABLE keyed (v duo);"
+         " CREATE INDEX ON keyed (((v).a)) INCLUDE (v)", "ALTER TYPE duo DROP ATTRIBUTE b")
+
+
+@test
 def set_default_replaces_a_default_that_uses_a_sequence(c):
     make(c, "CREATE SEQUENCE counter", "CREATE TABLE counted AS SELECT 1 AS id")
     migrate(c, "ALTER TABLE counted ADD w text DEFAULT 'k' || nextval('counter'),"

@@ -12,6 +12,7 @@
 
 #include "value_version.h"
 #include "compressed.h"
+#include "oid_hashes.h"
 #include "state/applier/index_notes.h"
 #include "state/replica/row_storage.h"
 #include "util/relcache_callbacks.h"
@@ -163,7 +164,7 @@ static IndexFacts find_facts(Relation index)
 										   !calls_added_function(expressions, NULL) &&
 										   !reads_oids(expressions, NULL),
 						.depends_on_oids =
-							reads_oid_aliases(both, NULL) ||
+							reads_oid_aliases(both, NULL) || oid_hashes_in_expression(both) ||
 							(reads_oids(expressions, NULL) && !may_read_session(both))};
 }
 

@@ -7,6 +7,7 @@
  */
 #include "replayable.h"
 
+#include "capture/oid_hashes.h"
 #include "capture/writeset_internal.h"
 #include "util/catalog_scan.h"
 #include "util/setting_save.h"
@@ -282,7 +283,7 @@ static bool find_unreplayable(Node *node, void *context)
 
 bool replayable_expression(Node *expression)
 {
-	return !find_unreplayable(expression, NULL);
+	return !find_unreplayable(expression, NULL) && !oid_hashes_in_expression(expression);
 }
 
 /* ---- literals ---- */

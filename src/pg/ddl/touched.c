@@ -13,6 +13,7 @@
 #include "index_unshared.h"
 #include "names.h"
 #include "preexisting.h"
+#include "row_type_keys.h"
 #include "table_locks.h"
 
 #include "hooks.h"
@@ -21,6 +22,7 @@
 #include "session/session.h"
 #include "util/process_mode.h"
 #include "capture/lost_index.h"
+#include "capture/oid_hashes.h"
 #include "capture/writeset_internal.h"
 
 #include "access/genam.h"
@@ -219,6 +221,12 @@ check_partition_key(Oid relid)
 		return;
 	rel = table_open(relid, AccessShareLock);
 	key = RelationGetPartitionKey(rel);
+	if (oid_hashes_in_expression((Node *) key->partexprs))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("the partition key of a replicated table cannot hash a value that is stored as an OID"),
+				 errdetail("The hash values of such a type, for example an enum, differ from node to node."),
+				 errhint("Partition by LIST on the value itself.")));
 	for (int i = 0; key->strategy == PARTITION_STRATEGY_HASH && i < key->partnatts; i++)
 		if (value_holds_oids(getBaseType(key->parttypid[i])) &&
 			(key->partattrs[i] == 0 || !type_is_enum(key->parttypid[i]) || get_func_namespace(key->partsupfunc[i].fn_oid) != nodedb_schema_oid()))
@@ -344,6 +352,7 @@ finish_cluster(DdlCommand *c)
 		names = lappend(names, get_rel_name(object->objectId));
 	}
 	check_altered(c);
+	row_type_keys_check(c);
 	preexisting_check_command(c);
 	definitions_note_command(c);
 	/* New names of what was there before. */

@@ -9,6 +9,7 @@
  */
 #include "operate/adoption/adoption_internal.h"
 
+#include "capture/oid_hashes.h"
 #include "capture/writeset_internal.h"
 #include "core/base/adoption_checks.h"
 #include "state/member/databases.h"
@@ -59,7 +60,7 @@ static bool is_hashed_by_oid(Oid relid)
 	Relation rel = try_table_open(relid, AccessShareLock);
 	PartitionKey key;
 	Rights before;
-	bool found = false;
+	bool found;
 
 	if (rel == NULL)
 		return false;
@@ -67,7 +68,8 @@ static bool is_hashed_by_oid(Oid relid)
 	before = rights_of_role(rel->rd_rel->relowner, NULL);
 	key = RelationGetPartitionKey(rel);
 	rights_back(&before);
-	for (int i = 0; i < key->partnatts; i++)
+	found = oid_hashes_in_expression((Node *) key->partexprs);
+	for (int i = 0; key->strategy == PARTITION_STRATEGY_HASH && i < key->partnatts; i++)
 		found |= value_holds_oids(key->parttypid[i]) &&
 				 get_func_namespace(key->partsupfunc[i].fn_oid) != nodedb_schema_oid();
 	table_close(rel, AccessShareLock);
@@ -78,7 +80,7 @@ static char *given_values(void)
 {
 	List *tables = objects_query(
 		"SELECT partrelid FROM pg_catalog.pg_partitioned_table JOIN pg_catalog.pg_class c"
-		" ON c.oid = partrelid WHERE partstrat = 'h'"
+		" ON c.oid = partrelid WHERE (partstrat = 'h' OR partexprs IS NOT NULL)"
 		" AND c.relpersistence <> 't'");
 	List *listeners = sessions_local_listeners();
 	StringInfoData sql;

@@ -13,6 +13,7 @@
 
 #include "plan_walk.h"
 
+#include "capture/oid_hashes.h"
 #include "capture/writeset_internal.h"
 
 #include "access/htup_details.h"
@@ -108,30 +109,6 @@ static bool depends_only_on_settings(Form_pg_proc function, bool is_operator)
 	}
 }
 
-/* The hash of an enum value or a privilege is that of its OID, also within another value. */
-static bool depends_on_oids(Oid function)
-{
-	switch (function)
-	{
-		case F_SATISFIES_HASH_PARTITION:
-		case F_HASHENUM:
-		case F_HASHENUMEXTENDED:
-		case F_HASH_ACLITEM:
-		case F_HASH_ACLITEM_EXTENDED:
-		case F_HASH_ARRAY:
-		case F_HASH_ARRAY_EXTENDED:
-		case F_HASH_RECORD:
-		case F_HASH_RECORD_EXTENDED:
-		case F_HASH_RANGE:
-		case F_HASH_RANGE_EXTENDED:
-		case F_HASH_MULTIRANGE:
-		case F_HASH_MULTIRANGE_EXTENDED:
-			return true;
-		default:
-			return false;
-	}
-}
-
 static bool is_node_bound_function(Oid oid, void *node)
 {
 	HeapTuple tuple;
@@ -148,7 +125,7 @@ static bool is_node_bound_function(Oid oid, void *node)
 	portable =
 		(oid < FirstUnpinnedObjectId || function->prolang == ClanguageId ||
 		 function->prolang == INTERNALlanguageId) &&
-		!depends_on_oids(oid) && !function->proretset && !function->prosecdef &&
+		!oid_hashes_in_function(oid) && !function->proretset && !function->prosecdef &&
 		(function->provolatile == PROVOLATILE_IMMUTABLE ||
 		 depends_only_on_settings(function, IsA(node, OpExpr) || IsA(node, ScalarArrayOpExpr)));
 	is_in_library = function->prolang == ClanguageId;
