@@ -8,6 +8,7 @@ import re
 import threading
 
 from harness import *
+import pq
 from scenario import *
 from postgres import has_icu
 
@@ -495,6 +496,16 @@ def default_level_and_single_statements(c):
 		c.wait_caught_up()
 		connection.execute("UPDATE item SET n = n + 1 WHERE id = 41")
 	equal(c.value(3, "SELECT n FROM item WHERE id = 41"), "10")
+
+
+@test
+def an_administrative_function_as_the_first_statement(c):
+	c.execute(1, "CREATE ROLE strict_admin SUPERUSER LOGIN; ALTER ROLE strict_admin SET default_transaction_isolation = serializable")
+	for node in c:
+		c.wait_caught_up()
+		with pq.Connection(c.dsn(node) + " user=strict_admin") as connection:
+			connection.execute("SELECT nodedb.restore_point('first%d')" % node)
+	equal(c.value(1, "SELECT count(*) FROM nodedb.restore_points"), "3")
 
 
 @test

@@ -1028,10 +1028,13 @@ read_utility(UtilityCall *call)
 		after_utility(plan->utilityStmt);
 }
 
-/* An aborted transaction saw nothing that its successor could miss. */
 void
 read_at_xact(XactEvent event)
 {
+	/* The login's transaction then samples read_seen, from which a first SERIALIZABLE statement may be certified. */
+	if (event == XACT_EVENT_PRE_COMMIT && IsInitProcessingMode() && MyBackendType == B_BACKEND && nodedb_shared != NULL)
+		read_prepare();
+	/* An aborted transaction saw nothing that its successor could miss. */
 	if (event == XACT_EVENT_ABORT && nodedb_shared != NULL && !apply_active)
 	{
 		reader_called = false;
