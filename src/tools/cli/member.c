@@ -128,7 +128,8 @@ ExitStatus member_await_self(Server *server, double deadline)
 		" WHEN m.node_id IS NULL THEN 'the node is starting'"
 		" WHEN " MEMBER_IN_ORDER " OR m.state = 'drained' THEN NULL"
 		" WHEN m.ready OR m.witness THEN 'the node is ' || m.state"
-		" ELSE coalesce((SELECT detail FROM nodedb.ready()), 'the node is not ready') END, stopped"
+		" ELSE coalesce((SELECT detail FROM nodedb.ready()), 'the node is not ready') END,"
+		" stopped OR (SELECT reason = 'removed' FROM nodedb.ready())"
 		" FROM (SELECT value > 0 AS stopped FROM nodedb.metrics"
 		" WHERE name = 'nodedb_copy_stopped') c LEFT JOIN" MEMBERS "ON m.is_self";
 	Member self = {0};
@@ -149,6 +150,6 @@ ExitStatus member_await_self(Server *server, double deadline)
 		return EXIT_DONE;
 	}
 	server_report(server);
-	report_hint("The node remains a member of the cluster. \"nodedb status\" shows its state.");
+	report_hint("Nothing was undone. \"nodedb status\" shows the state of the node.");
 	return EXIT_FAILED;
 }
