@@ -152,8 +152,15 @@ def what_a_busy_node_has_missed_is_read_again(c):
         try:
             poll("the roll call", lambda: c.value(
                 1, "SELECT after = '{NULL}' FROM nodedb.comparison") == "t", 120)
+            c.wait_caught_up()
+            equal(c.log(3).count("commits have waited in vain"), 1)
         finally:
             os.kill(reader, signal.SIGCONT)
+            c.execute(3, "ALTER SYSTEM RESET log_min_messages")
+            c.execute(3, "SELECT pg_reload_conf()")
+    c.expect_log("DEBUG: .* exited with exit code 0")
+    c.execute(3, "ALTER SYSTEM SET log_min_messages = debug1")
+    c.execute(3, "SELECT pg_reload_conf()")
     stop_when_idle(reader)
     number = a_round(c, until_the_roll_call)
     equal(c.execute(1, "SELECT node_id, table_name FROM nodedb.differences WHERE round = $1"

@@ -84,11 +84,12 @@ typedef struct CompareState
 	/* The turn that is waiting for a snapshot, and the last turn that got one. */
 	pg_atomic_uint64 turn;
 	pg_atomic_uint64 taken;
-	pg_atomic_uint64 missed_turn;	/* the last turn that the reader missed */
-	pg_atomic_uint64 asked_at;		/* when a round was last requested */
-	pg_atomic_uint64 difference_at; /* when a difference was last recorded or repaired */
-	pg_atomic_uint32 reader_wanted; /* a vote needs the reader */
-	Latch *reader;					/* NULL if no reader is running */
+	pg_atomic_uint64 missed_turn;	 /* the last turn that the reader missed */
+	pg_atomic_uint64 asked_at;		 /* when a round was last requested */
+	pg_atomic_uint64 difference_at;	 /* when a difference was last recorded or repaired */
+	pg_atomic_uint32 reader_wanted;	 /* a vote needs the reader */
+	pg_atomic_uint32 reader_is_busy; /* it has not looked for a turn since it missed one */
+	Latch *reader;					 /* NULL if no reader is running */
 	int reader_pid;
 	int coordinator_pid;
 	int queue_pid; /* only in the home database */

@@ -256,6 +256,7 @@ void nodedb_compare_reader_main(Oid database, MemoryContext context)
 	{
 		uint64 turn = pg_atomic_read_u64(&s->turn);
 
+		pg_atomic_write_u32(&s->reader_is_busy, 0);
 		MemoryContextSwitchTo(loop_context);
 		MemoryContextReset(loop_context);
 		CHECK_FOR_INTERRUPTS();

@@ -6,6 +6,9 @@
  * handles the turn when it commits (util/commit_action.h). On other nodes the applier does, in a
  * batch of one entry. Both wake the reader and wait up to SNAPSHOT_MS for its snapshot. If the
  * reader is too slow, it misses the range and commits continue.
+ *
+ * Later turns do not wait until that reader is back. On a node that is catching up, it may be in a
+ * commit of its own, which follows all those turns in the log.
  */
 #include "operate/compare/compare.h"
 
@@ -33,6 +36,7 @@ static void init_state(void *arg)
 	pg_atomic_init_u64(&state->asked_at, 0);
 	pg_atomic_init_u64(&state->difference_at, 0);
 	pg_atomic_init_u32(&state->reader_wanted, 0);
+	pg_atomic_init_u32(&state->reader_is_busy, 0);
 	pg_atomic_init_u64(&state->missed_turn, 0);
 }
 
@@ -89,8 +93,11 @@ bool compare_wait_for_snapshot(uint64 turn)
 	CompareState *s = compare_state();
 	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
 
-	if (s->reader == NULL)
+	if (s->reader == NULL || pg_atomic_read_u32(&s->reader_is_busy))
+	{
+		nodedb_wake(&s->reader);
 		return false;
+	}
 	pg_atomic_write_u64(&s->turn, turn);
 	nodedb_wake(&s->reader);
 	while (pg_atomic_read_u64(&s->taken) != turn && s->reader != NULL &&
@@ -98,7 +105,12 @@ bool compare_wait_for_snapshot(uint64 turn)
 		pg_usleep(50);
 	/* A reader that arrives after this sees that the turn is over. */
 	pg_atomic_write_u64(&s->turn, 0);
-	return pg_atomic_read_u64(&s->taken) == turn;
+	if (pg_atomic_read_u64(&s->taken) == turn)
+		return true;
+	elog(DEBUG1, "nodedb: commits have waited in vain for the comparison's reader");
+	pg_atomic_write_u32(&s->reader_is_busy, 1);
+	nodedb_wake(&s->reader);
+	return false;
 }
 
 void compare_turn(uint64 number, const CompareTold *told)
