@@ -294,6 +294,18 @@ def a_cycle_through_the_queue_of_a_table_has_no_victim(c):
 
 
 @test
+def a_writer_passes_the_share_request_that_waits_for_it(c):
+    make_counters(c, "indexed")
+    requests = ("LOCK indexed IN SHARE MODE", "CREATE INDEX ON indexed (n)")
+    for node, first, second in itertools.product((1, 2), requests, requests):
+        with Sessions(c) as s:
+            writer, other = s.on(1, "BEGIN; UPDATE indexed SET n = n + 1"), s.on(node, "BEGIN")
+            other.wait_for(writer, first + "; COMMIT")
+            writer.run(second + "; COMMIT")
+            equal(other.outcome(), "ok", f"{first} on node {node}, then {second}")
+
+
+@test
 def a_deadlock_can_lead_through_the_queue_of_an_advisory_lock(c):
     make_counters(c, "queued")
     with Sessions(c) as s:

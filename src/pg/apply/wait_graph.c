@@ -217,6 +217,17 @@ static bool visit_blocks(const SharedVisit *visit, const LockInstanceData *waite
 		   DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), waiter->waitLockMode);
 }
 
+/*
+ * SHARE requests do not conflict, but the applier's pin for one of them blocks the other. That lasts
+ * forever if the first one waits for the second one's earlier lock.
+ */
+static bool pin_blocks(const SharedVisit *visit, const LockInstanceData *waiter)
+{
+	return visit->state == VISIT_ACTIVE && visit->progress == VISIT_WAITING &&
+		   waiter->waitLockMode == ShareLock &&
+		   wait_graph_holds_conflicting(waiter, lock_shared_table_mode(visit->spec.mode));
+}
+
 /* Returns the table's hash if some visit has it, and otherwise 0. */
 static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *waiter)
 {
@@ -229,7 +240,7 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 		if (!is_on_table(waiter, visit))
 			continue;
 		table = visit->spec.table;
-		if (visit_blocks(visit, waiter))
+		if (visit_blocks(visit, waiter) || pin_blocks(visit, waiter))
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = visit->id.node,
