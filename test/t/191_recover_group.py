@@ -378,4 +378,22 @@ def the_factor_is_restored_and_the_lost_node_is_removed(c):
     equal(keys_of(c, 2, "two"), {1, 2})
 
 
+@long_test
+def a_join_that_has_timed_out_is_not_admitted_after_the_recovery(_):
+    with Cluster(nodes=3, factor=2, init_options="data_groups => 3") as c:
+        arrange(c)
+        c.kill(3)
+        new = c.new_server()
+        error = fails("57P03", c.execute, new,
+                      "SELECT nodedb.join_cluster($1, $2, name => 'node3', replaces => 3)",
+                      "127.0.0.1:%d" % c.servers[1].listen, c.token)
+        equal("recover_group" in str(error), True, str(error))
+        c.stop(new)
+        recover(c)
+        members = "SELECT array_agg(node_id ORDER BY node_id) FROM nodedb.nodes"
+        poll("the removal", lambda: "3" not in c.value(1, members), SECONDS)
+        c.execute(1, "SELECT nodedb.rotate_token()")    # follows any admission in group 0's log
+        equal(c.value(1, members), "{1,2}")
+
+
 main()

@@ -44,9 +44,12 @@ typedef struct Visitor
 	uint8 *data;
 	size_t len;
 	bool only_joins; /* the caller is not a member */
+	int ticks_left;
 } Visitor;
 
 #define VISITORS 16
+/* The caller then asks again. One that has given up must not be admitted much later. */
+#define VISITOR_MS 1000
 
 static Visitor visitors[VISITORS];
 
@@ -352,7 +355,7 @@ static void give_up_join(NodedbCommand *c, SeedsState state)
 		command_finish(
 			ND_NOLEADER, 0,
 			"Check with nodedb.status() that the cluster has a majority, and that this server "
-			"can reach all of its nodes.",
+			"can reach all of its nodes. A lost data group needs nodedb.recover_group() first.",
 			"could not get an answer from a cluster within %d s", SEEDS_TOTAL_MS / 1000);
 }
 
@@ -487,6 +490,7 @@ static void take_visitor(uint64 request_id, const uint8 *data, size_t len, bool 
 			visitors[i].len = len;
 			visitors[i].only_joins = only_joins;
 			visitors[i].request_id = request_id;
+			visitors[i].ticks_left = VISITOR_MS / TICK_MS;
 			return;
 		}
 	(void) rw.transport->ops->answer(rw.transport, request_id, NULL,
@@ -511,13 +515,18 @@ void command_tick(void)
 	cmd.ticks_left--;
 	if (rw.node == NULL || rw.transport == NULL)
 		return;
-	for (int i = 0; i < VISITORS; i++)
-		if (visitors[i].request_id != 0 && answer_visitor(visitors[i].request_id, visitors[i].data,
-														  visitors[i].len, visitors[i].only_joins))
-		{
-			nd_free(visitors[i].data);
-			visitors[i].request_id = 0;
-		}
+	for (Visitor *visitor = visitors; visitor < visitors + VISITORS; visitor++)
+	{
+		if (visitor->request_id == 0)
+			continue;
+		if (visitor->ticks_left-- <= 0)
+			(void) rw.transport->ops->answer(rw.transport, visitor->request_id, NULL, 0);
+		else if (!answer_visitor(visitor->request_id, visitor->data, visitor->len,
+								 visitor->only_joins))
+			continue;
+		nd_free(visitor->data);
+		visitor->request_id = 0;
+	}
 }
 
 /* ---- membership and leadership ---- */
