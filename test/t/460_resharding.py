@@ -84,10 +84,12 @@ def colocated_tables(c):
 def shards_split_and_merge_while_all_nodes_write(c):
     groups, copies = groups_of_rows(c, "account", "tenant"), locked_copies(c)
     rows = int(c.value(1, "SELECT count(*) FROM entry"))
-    for node, count in ((2, 7), (3, 4)):
-        with Load(c, list(c), WRITE) as load:
+    for node, count, level in ((2, 7, "read committed"), (3, 4, "serializable")):
+        with Load(c, list(c), WRITE) as load, c.connect(node) as session:
+            session.execute("SET default_transaction_isolation = '%s'" % level)
             load.advance()
-            c.execute(node, "SELECT nodedb.change_shard_count('account', $1)", count)
+            session.execute("SELECT nodedb.change_shard_count('account', %d)" % count)
+            equal(session.value("SHOW transaction_isolation"), level)
             load.advance()
         rows += sum(load.commits)
         equal(count_shards(c, "account", "entry"), [count] * 2)

@@ -231,6 +231,7 @@ Datum nodedb_split_group(PG_FUNCTION_ARGS)
 	/* The transaction must do nothing else with the tables, and must end soon. */
 	PreventInTransactionBlock(true, "nodedb.split_group()");
 	PreventCommandIfReadOnly("nodedb.split_group()");
+	read_committed_if_alone();
 	session_before_utility();
 	read_know_groups();
 	check_group(group);

@@ -55,6 +55,7 @@
 #include "nodes/nodeFuncs.h"
 #include "nodes/plannodes.h"
 #include "replication/walsender.h"
+#include "storage/predicate.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "tcop/utility.h"
@@ -495,6 +496,18 @@ read_take_first_snapshot(void)
 {
 	if (IsolationUsesXactSnapshot() && !FirstSnapshotSet)
 		settle_transaction(NULL);
+}
+
+void
+read_committed_if_alone(void)
+{
+	if (!IsolationUsesXactSnapshot() || IsInTransactionBlock(true) || !is_last_statement() || settled_lxid == pg_lxid(MyProc) ||
+		TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		return;
+	if (IsolationIsSerializable())
+		ReleasePredicateLocks(false, false);
+	XactIsoLevel = XACT_READ_COMMITTED;
+	MyXactFlags |= XACT_FLAGS_NEEDIMMEDIATECOMMIT;	/* a pipeline's next statement gets its own level */
 }
 
 bool

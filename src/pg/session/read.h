@@ -9,11 +9,16 @@
 #include "tcop/utility.h"
 #include "utils/rel.h"
 
-/* Before standard_ExecutorStart of a statement in the replicated database: wait as nodedb.read_consistency says and renew the snapshot. */
 /* Waits, and then takes the transaction's snapshot. One that has locked rows could not exchange it later. */
 extern void read_take_first_snapshot(void);
+/*
+ * For a function that must follow concurrent changes. If its statement is the whole transaction, and has used neither a replicated table
+ * nor a user's function, it continues in READ COMMITTED, whatever the default level is.
+ */
+extern void read_committed_if_alone(void);
 /* The utility hook calls it. Whoever has called it earlier for the statement does no harm. */
 extern void read_before_utility(PlannedStmt *plan, ProcessUtilityContext context);
+/* Before standard_ExecutorStart of a statement in the replicated database: wait as nodedb.read_consistency says and renew the snapshot. */
 extern void read_before_executor(QueryDesc *query);
 /* Call this before an index of a table is searched. ON CONFLICT waits here for the shard's group. */
 extern void read_before_index_scan(Relation rel);

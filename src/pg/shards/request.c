@@ -18,6 +18,7 @@
 #include "ddl/gather.h"
 #include "locks/tables.h"
 #include "scale/remote/sizes.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shard_tree.h"
 #include "state/member/major_upgrade.h"
@@ -269,6 +270,7 @@ void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask)(void *arg))
 	const ShardPlan *plan = &request.plan;
 
 	session_check_node();
+	read_committed_if_alone();
 	do
 	{
 		request = (Request){ask, {.fcinfo = fcinfo}, can_wait_for_builders()};
