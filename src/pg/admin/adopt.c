@@ -96,6 +96,7 @@ static void refuse_member(void)
 			 errdetail("Adopting its tables would end its membership in that cluster."),
 			 errhint("If that cluster is permanently lost, stop this server, remove its log "
 					 "directory (nodedb.directory, by default \"nodedb\" in the data directory), "
+					 "create the file \"" NODEDB_RESTORED_FILE "\" in the data directory, "
 					 "start the server, and call nodedb.adopt_cluster() again.")));
 }
 
