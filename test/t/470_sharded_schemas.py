@@ -810,6 +810,22 @@ def time_partitions_are_sharded_now_and_later(c):
 
 
 @test
+def a_hidden_shard_is_not_taken_for_another_object(c):
+    with schema(c, "namesake", "CREATE TABLE log AS SELECT t FROM generate_series(1, 30) t") as p:
+        p.shard("log")
+        for sqlstate, command in (("2BP01", "DROP TABLE IF EXISTS missing, log_1"),
+                                  ("2BP01", "DO 'BEGIN DROP TABLE log_1; END'"),
+                                  ("42P07", "CREATE TABLE IF NOT EXISTS log_1 (LIKE log)"),
+                                  ("42P07", "CREATE TABLE IF NOT EXISTS log_1 AS TABLE log"),
+                                  ("42P07", "CREATE UNIQUE INDEX IF NOT EXISTS log_1 ON log (t)"),
+                                  ("42809", "ALTER TABLE IF EXISTS log_1 RENAME TO older")):
+            fails(sqlstate, p.sharded.execute, command)
+        p.sharded.execute("BEGIN; SET nodedb.show_shards = on; DROP TABLE log_1; ROLLBACK")
+        p.run("CREATE TEMP TABLE IF NOT EXISTS log_1 ()", "DROP TABLE log_1", "TABLE log",
+              "DROP TABLE IF EXISTS log_1, log")
+
+
+@test
 def a_table_without_partitions_remembers_its_layout(c):
     with schema(c, "early", "GRANT ALL ON SCHEMA early TO keeper; SET ROLE keeper;"
                 "CREATE TABLE log (t int, id int, day date) PARTITION BY RANGE (day)") as p:

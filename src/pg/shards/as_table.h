@@ -42,6 +42,8 @@ extern void shard_privileges_check_policies(Oid relid);
 /* Call the first before a client's command, and pass its result to the second afterward. */
 extern List *named_shards_find_tables(const UtilityCall *call);
 extern void named_shards_warn(const List *tables);
+/* Raises an error if the command would drop a hidden shard, or take one for another object. */
+extern void named_shards_refuse_accident(const Node *stmt);
 /* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
 extern void named_shards_note_attached(Oid partition);
 extern bool named_shards_were_attached(Oid relid);

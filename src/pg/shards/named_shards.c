@@ -2,7 +2,8 @@
  * named_shards.c: commands that name a shard instead of its table.
  *
  * They keep working as in release 0.6. A dump can then hold the result only as a partitioned table
- * (dump.c), which changes how pg_restore selects its rows, so the command warns of that.
+ * (dump.c), which changes how pg_restore selects its rows, so the command warns of that. The
+ * exceptions are commands that probably mean another object, whose name a hidden shard has taken.
  *
  * Invariant: a command's text only decides about the warning. The catalogs decide about the dump.
  */
@@ -26,6 +27,80 @@
 static Oid table_of(Oid relid)
 {
 	return get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true) : relid;
+}
+
+/* ---- names that meet a shard by accident ---- */
+
+pg_noreturn static void refuse_name(int sqlstate, Oid relid)
+{
+	ereport(ERROR,
+			(errcode(sqlstate),
+			 errmsg("\"%s\" is part of sharded table \"%s\"", get_rel_name(relid),
+					get_rel_name(shard_tree_parent(table_of(relid)))),
+			 errdetail("Listings hide the shards, which hold the table's rows."),
+			 errhint("Use another name. If you do mean the shard, set nodedb.show_shards.")));
+}
+
+static void check_dropped_tables(const List *names)
+{
+	List *tables = NIL;
+	ListCell *cell;
+
+	foreach (cell, names)
+		tables = lappend_oid(
+			tables, RangeVarGetRelid(makeRangeVarFromNameList(lfirst(cell)), NoLock, true));
+	foreach (cell, tables)
+		if (!list_member_oid(tables, shard_tree_parent(lfirst_oid(cell))) &&
+			shard_tree_is_shard(lfirst_oid(cell)))
+			refuse_name(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST, lfirst_oid(cell));
+}
+
+static Oid find_namesake(bool if_not_exists, const RangeVar *name)
+{
+	return if_not_exists && name->relpersistence != RELPERSISTENCE_TEMP
+			   ? get_relname_relid(name->relname, RangeVarGetCreationNamespace(name))
+			   : InvalidOid;
+}
+
+/* The relation that satisfies the command's IF EXISTS or IF NOT EXISTS, or InvalidOid. */
+static Oid find_existing(const Node *stmt)
+{
+	const CreateStmt *table = (const CreateStmt *) stmt;
+	const CreateTableAsStmt *query = (const CreateTableAsStmt *) stmt;
+	const IndexStmt *index = (const IndexStmt *) stmt;
+	const RenameStmt *rename = (const RenameStmt *) stmt;
+
+	if (IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt))
+		return find_namesake(table->if_not_exists && table->partbound == NULL, table->relation);
+	if (IsA(stmt, CreateTableAsStmt))
+		return find_namesake(query->if_not_exists, query->into->rel);
+	if (IsA(stmt, IndexStmt) && index->if_not_exists)
+	{
+		Oid indexed = RangeVarGetRelid(index->relation, NoLock, true);
+
+		if (!shard_tree_is_shard(indexed))
+			return get_relname_relid(index->idxname, get_rel_namespace(indexed));
+	}
+	if (IsA(stmt, RenameStmt) && rename->missing_ok &&
+		(rename->renameType == OBJECT_TABLE || rename->renameType == OBJECT_INDEX))
+		return RangeVarGetRelid(rename->relation, NoLock, true);
+	return InvalidOid;
+}
+
+void named_shards_refuse_accident(const Node *stmt)
+{
+	Oid existing;
+
+	/* A dump that has the shards as partitions drops them before their table. */
+	if (nodedb_show_shards || GetCommandLogLevel((Node *) stmt) != LOGSTMT_DDL ||
+		restore_is_running() || !shard_tree_is_supported())
+		return;
+	existing = find_existing(stmt);
+	if (shard_tree_is_shard(table_of(existing)))
+		refuse_name(IsA(stmt, RenameStmt) ? ERRCODE_WRONG_OBJECT_TYPE : ERRCODE_DUPLICATE_TABLE,
+					existing);
+	if (IsA(stmt, DropStmt) && ((DropStmt *) stmt)->removeType == OBJECT_TABLE)
+		check_dropped_tables(((DropStmt *) stmt)->objects);
 }
 
 /* ---- the warning ---- */

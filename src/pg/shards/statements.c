@@ -351,6 +351,7 @@ void shard_statements_utility(UtilityCall *call)
 			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
+		named_shards_refuse_accident(stmt);
 		named = named_shards_find_tables(call);
 	}
 	utility_next(call);
