@@ -19,6 +19,7 @@
 #include "state/worker/background.h"
 #include "internal.h"
 #include "util/hash_table.h"
+#include "util/sequence_tuple.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
@@ -242,6 +243,18 @@ static bool follow_all(void *arg)
 
 /* ---- sequences that were used before there was a cluster ---- */
 
+/* The applier may have dropped the sequence. */
+static bool is_used(Oid sequence)
+{
+	bool is_called = false;
+	int64 last_value;
+
+	LockRelationOid(sequence, AccessShareLock);
+	if (get_rel_relkind(sequence) == RELKIND_SEQUENCE)
+		sequence_tuple_read(sequence, &last_value, &is_called);
+	return is_called;
+}
+
 /*
  * Such a sequence has different values on different nodes, so the first node to lease it would
  * decide where it continues. The node that has used it has the right value.
@@ -258,8 +271,7 @@ static List *used_without_row(MemoryContext context)
 		session_internal_begin(&caller);
 		internal_run("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
 					 "n.oid = c.relnamespace"
-					 " WHERE CASE WHEN c.relkind = 'S' AND c.relpersistence = 'p' THEN "
-					 "pg_catalog.pg_sequence_last_value(c.oid) IS NOT NULL ELSE false END"
+					 " WHERE c.relkind = 'S' AND c.relpersistence = 'p'"
 					 " AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
 					 "n.nspname AND s.name = c.relname)"
 					 " ORDER BY n.nspname, c.relname",
@@ -270,7 +282,8 @@ static List *used_without_row(MemoryContext context)
 			Datum sequence = internal_value(i, 1, &isnull);
 			MemoryContext old = MemoryContextSwitchTo(context);
 
-			found = lappend_oid(found, DatumGetObjectId(sequence));
+			if (is_used(DatumGetObjectId(sequence)))
+				found = lappend_oid(found, DatumGetObjectId(sequence));
 			MemoryContextSwitchTo(old);
 		}
 		session_internal_end(&caller);
