@@ -60,6 +60,11 @@ LISTINGS = (
     " EXCEPT SELECT relname FROM pg_inherits JOIN pg_class ON oid = inhrelid",
     f"SELECT relkind::text, count(*) FROM pg_class WHERE relnamespace = {HERE} AND relkind <> 'v'"
     " GROUP BY ROLLUP (relkind)",
+    "SELECT relname FROM pg_stat_user_tables WHERE schemaname = current_schema()",
+    f"WITH c AS (SELECT * FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r')"
+    " SELECT (SELECT array_agg(relname ORDER BY relname) FROM c)",
+    "SELECT relname, amname FROM pg_class JOIN pg_am a ON a.oid = relam"
+    f" WHERE relnamespace = {HERE} AND relkind = 'i'",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
     f"SELECT conname FROM pg_constraint WHERE connamespace = {HERE}",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"

@@ -6,6 +6,7 @@
  * also look for shards, so:
  *
  * 1. nodedb itself, and queries that are about storage or name a shard, see the real catalogs.
+ *    The columns of a view or a subquery count only if the query uses them.
  * 2. A listing that can only return partitions or their parents sees the shards of top-level tables.
  * 3. Any other query sees the shards, but not their derived foreign keys.
  */
@@ -44,6 +45,7 @@ typedef struct Findings
 	bool reads_constraints;
 	bool tests_constraint_parent;
 	Bitmapset *letters; /* its constants of type "char" */
+	List *used_outputs; /* the TargetEntry nodes that have been examined */
 } Findings;
 
 typedef struct Survey
@@ -101,6 +103,21 @@ static bool is_about_storage(const Var *var, const Survey *survey)
 		   var->varattno == Anum_pg_class_relfrozenxid || var->varattno == Anum_pg_class_relminmxid;
 }
 
+/* A join with pg_am only fetches a name, as for the description of an index. */
+static bool joins_access_method(const Node *node, const Survey *survey)
+{
+	bool joins = false;
+	ListCell *cell;
+
+	foreach (cell, IsA(node, OpExpr) ? ((const OpExpr *) node)->args : NIL)
+	{
+		if (!IsA(lfirst(cell), Var) || exprType(lfirst(cell)) != OIDOID)
+			return false;
+		joins |= catalog_of(lfirst(cell), survey) == AccessMethodRelationId;
+	}
+	return joins;
+}
+
 static bool names_shard(const Const *value)
 {
 	if (value->consttype == NAMEOID)
@@ -114,19 +131,87 @@ static bool has_prefix(const char *text, const char *prefix)
 	return text != NULL && strncmp(text, prefix, strlen(prefix)) == 0;
 }
 
+static bool needs_real_catalogs(Node *node, Survey *survey);
+
+/* For a column of the survey's innermost query, or for all its columns if the number is 0. */
+static bool output_needs_real_catalogs(AttrNumber number, Survey *survey)
+{
+	ListCell *cell;
+
+	foreach (cell, linitial_node(Query, survey->queries)->targetList)
+	{
+		TargetEntry *output = lfirst(cell);
+
+		if ((number != 0 && number != output->resno) ||
+			list_member_ptr(survey->found->used_outputs, output))
+			continue;
+		survey->found->used_outputs = lappend(survey->found->used_outputs, output);
+		if (needs_real_catalogs((Node *) output->expr, survey))
+			return true;
+	}
+	return false;
+}
+
+static bool source_needs_real_catalogs(const Var *var, const Survey *survey)
+{
+	Survey inner = {survey->found, list_copy_tail(survey->queries, (int) var->varlevelsup)};
+	const RangeTblEntry *table = rt_fetch(var->varno, linitial_node(Query, inner.queries)->rtable);
+	Node *source = (Node *) table->subquery;
+	ListCell *cell;
+
+	if (table->rtekind == RTE_JOIN)
+		return needs_real_catalogs(var->varattno > 0
+									   ? list_nth(table->joinaliasvars, var->varattno - 1)
+									   : (Node *) table->joinaliasvars,
+								   &inner);
+	if (table->rtekind == RTE_CTE)
+	{
+		inner.queries = list_copy_tail(inner.queries, (int) table->ctelevelsup);
+		foreach (cell, linitial_node(Query, inner.queries)->cteList)
+			if (strcmp(lfirst_node(CommonTableExpr, cell)->ctename, table->ctename) == 0)
+				source = lfirst_node(CommonTableExpr, cell)->ctequery;
+	}
+	inner.queries = lcons(source, inner.queries);
+	return source != NULL && output_needs_real_catalogs(var->varattno, &inner);
+}
+
+static bool query_needs_real_catalogs(Query *query, bool uses_all_outputs, const Survey *survey)
+{
+	Survey inner = {survey->found, lcons(query, list_copy(survey->queries))};
+	Query rest = *query;
+	bool needs = query->resultRelation > 0 &&
+				 IsCatalogRelationOid(rt_fetch(query->resultRelation, query->rtable)->relid);
+	ListCell *cell;
+
+	check_stack_depth();
+	foreach (cell, query->targetList)
+		if (uses_all_outputs || query->commandType != CMD_SELECT ||
+			lfirst_node(TargetEntry, cell)->ressortgroupref != 0)
+			needs |= output_needs_real_catalogs(lfirst_node(TargetEntry, cell)->resno, &inner);
+	foreach (cell, query->rtable)
+	{
+		const RangeTblEntry *table = lfirst(cell);
+
+		needs |= table->relkind == RELKIND_VIEW &&
+				 get_rel_namespace(table->relid) == nodedb_schema_oid();
+		if (table->rtekind == RTE_SUBQUERY)
+			needs |=
+				query_needs_real_catalogs(table->subquery, query->setOperations != NULL, &inner);
+	}
+	foreach (cell, query->cteList)
+		needs |= query_needs_real_catalogs((Query *) lfirst_node(CommonTableExpr, cell)->ctequery,
+										   false, &inner);
+	rest.targetList = NIL;
+	return needs || query_tree_walker(&rest, needs_real_catalogs, &inner,
+									  QTW_IGNORE_JOINALIASES | QTW_IGNORE_RC_SUBQUERIES);
+}
+
 static bool needs_real_catalogs(Node *node, Survey *survey)
 {
-	if (node == NULL)
+	if (node == NULL || joins_access_method(node, survey))
 		return false;
 	if (IsA(node, Query))
-	{
-		Query *query = (Query *) node;
-		Survey inner = {survey->found, lcons(node, list_copy(survey->queries))};
-
-		return (query->resultRelation > 0 &&
-				IsCatalogRelationOid(rt_fetch(query->resultRelation, query->rtable)->relid)) ||
-			   query_tree_walker(query, needs_real_catalogs, &inner, QTW_IGNORE_JOINALIASES);
-	}
+		return query_needs_real_catalogs((Query *) node, true, survey);
 	if (IsA(node, FromExpr) || IsA(node, JoinExpr))
 	{
 		Survey inner = {survey->found, survey->queries, true,
@@ -137,7 +222,8 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
 	if (IsA(node, Var))
 	{
 		note_column((Var *) node, survey);
-		return is_about_storage((Var *) node, survey);
+		return is_about_storage((Var *) node, survey) ||
+			   source_needs_real_catalogs((Var *) node, survey);
 	}
 	if (IsA(node, Const) && !((Const *) node)->constisnull)
 	{
