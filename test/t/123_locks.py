@@ -306,6 +306,66 @@ def a_writer_passes_the_share_request_that_waits_for_it(c):
 
 
 @test
+def a_migration_passes_the_maintenance_that_waits_for_it(c):
+    make_counters(c, "migrated")
+    for waiting, second in (("VACUUM migrated", "COMMENT ON TABLE migrated IS 'done'"),
+                            ("ANALYZE migrated", "ALTER TABLE migrated ALTER n SET STATISTICS 9")):
+        with Sessions(c) as s:
+            migration, other = s.on(1, "BEGIN; CREATE INDEX ON migrated (n)"), s.on(2)
+            other.wait_for(migration, waiting)
+            migration.run(second + "; COMMIT")
+            equal(other.outcome(), "ok", waiting)
+
+
+@test
+def a_share_request_in_a_cycle_passes_the_waiters(c):
+    make_counters(c, "shared")
+    make_counters(c, "taken")
+    for node, waiting in itertools.product((1, 2), ("DELETE FROM shared",
+                                                    "LOCK shared IN EXCLUSIVE MODE")):
+        with Sessions(c) as s:
+            first = s.on(1, "BEGIN; LOCK shared IN SHARE MODE")
+            second, queued = s.on(2, "BEGIN; LOCK taken"), s.on(node, "BEGIN")
+            queued.wait_for(first, waiting + "; COMMIT")
+            first.wait_for(second, "SELECT FROM taken; COMMIT")
+            second.run("LOCK shared IN SHARE MODE; COMMIT")
+            equal((first.outcome(), queued.outcome()), ("ok", "ok"), f"{waiting} on node {node}")
+
+
+@test
+def a_lock_on_a_view_waits_for_the_users_of_its_table(c):
+    make_counters(c, "viewed")
+    c.execute(1, "CREATE VIEW near AS TABLE viewed; CREATE VIEW far AS SELECT EXISTS (TABLE near)")
+    for first, second in (("UPDATE viewed SET n = 1", ""), ("TABLE viewed", "TRUNCATE viewed"),
+                          ("LOCK viewed IN SHARE ROW EXCLUSIVE MODE", "LOCK viewed")):
+        with Sessions(c) as s:
+            user, locker = s.on(1, "BEGIN; " + first), s.on(2, "BEGIN")
+            locker.wait_for(user, "LOCK far; COMMIT")
+            user.run(second + "; COMMIT")
+            equal(locker.outcome(), "ok", first)
+
+
+@test
+def a_migration_commits_after_it_has_skipped_a_stalled_node(c):
+    make_counters(c, "skipped")
+    for group in 1, 2:
+        c.lead(group, 1)
+    with Sessions(c) as s:
+        reader = s.on(3, "BEGIN; TABLE skipped")
+        migration = s.on(2, "BEGIN; UPDATE skipped SET n = 2")
+        migration.wait_for(reader, "ALTER TABLE skipped ADD m int")
+        with paused(c, 3, "raft worker"):
+            migration.result()
+        c.wait_ready()
+        migration.connection.send("COMMIT")
+        poll("the preparation to wait or end", lambda: not migration.connection.waiting() or
+             c.value(3, "SELECT true FROM pg_stat_activity WHERE wait_event = 'relation'"
+                     " AND backend_type = 'nodedb bulk applier'"), SECONDS)
+        reader.connection.close()
+        equal(migration.outcome(), "ok")
+
+
+@test
 def a_deadlock_can_lead_through_the_queue_of_an_advisory_lock(c):
     make_counters(c, "queued")
     with Sessions(c) as s:

@@ -10,11 +10,13 @@
 
 #include "storage/proc.h"
 
-/* For the guard: grants the lock that this applier waits for, if only other waiters are in its way. */
-extern bool lending_pass_queue(PGPROC *applier, const LOCKTAG *tag);
+/* For the guard: grants the lock that this process waits for, if only other waiters are in its way. */
+extern bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag);
 
 /* Whether some bulk applier is replaying a transaction. */
 extern bool lending_is_wanted(void);
+/* Whether some bulk applier waits for the table, in a mode that conflicts with this one. */
+extern bool lending_is_awaited(const LOCKTAG *tag, LOCKMODE mode);
 /*
  * Grants the lock to each bulk applier that waits for it in this mode or a weaker one, unless a
  * process other than the caller holds a conflicting mode. The caller holds only session locks on

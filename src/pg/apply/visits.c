@@ -17,6 +17,7 @@
  * 1. No queue worker, and no owner whose request is not ready, waits while the table is unpinned.
  * 2. The applier waits for a lock here for PASS_BRANCHES_MS at most.
  * 3. The owner's own branches share the lock with the applier (visit_branches.h).
+ * 4. A visit waits only for holders, never for other waiters, so deadlock checks see all its waits.
  */
 #include "visits.h"
 
@@ -29,6 +30,7 @@
 #include "state/member/databases.h"
 #include "ddl/ddl.h"
 #include "locks/shared.h"
+#include "locks/tables.h"
 #include "locks/waiting.h"
 #include "state/replica/replicas.h"
 #include "scope.h"
@@ -229,16 +231,8 @@ static bool wait_briefly(HeldVisit *visit, int timeout_ms)
 	return got;
 }
 
-/* Before PostgreSQL 17, only a request that is willing to wait can pass the queue. */
-static bool try_to_pass_queue(HeldVisit *visit)
-{
-	int holder_count;
-
-	(void) GetLockConflicts(&visit->tag, visit->mode, &holder_count);
-	return holder_count == 0 && wait_briefly(visit, BLOCKED_MS);
-}
-
-static bool try_to_pass_branches(HeldVisit *visit)
+/* The guard grants the lock in spite of all waiters, and of the owner's branches. */
+static bool try_with_guard(HeldVisit *visit)
 {
 	visit_branches_pass(&visit->id);
 	PG_TRY();
@@ -251,6 +245,27 @@ static bool try_to_pass_branches(HeldVisit *visit)
 	}
 	PG_END_TRY();
 	return visit->shared_with_branch;
+}
+
+/* Before PostgreSQL 17, only a request that is willing to wait can pass the queue. */
+static bool try_to_pass_queue(HeldVisit *visit)
+{
+	bool is_pinned = try_pin(visit);
+	int holder_count;
+
+	(void) GetLockConflicts(&visit->tag, visit->mode, &holder_count);
+	return holder_count == 0 &&
+		   ((is_pinned && wait_briefly(visit, BLOCKED_MS)) || try_with_guard(visit));
+}
+
+/*
+ * A schema change can go ahead without this node's lock, for example while the node stalls. There is
+ * then nothing to lend to its bulk applier, which must not wait for a pin.
+ */
+static bool would_block_bulk_applier(const HeldVisit *visit)
+{
+	return lending_is_awaited(&visit->tag, RowExclusiveLock) &&
+		   table_locks_local_mode(visit->tag.locktag_field2) <= RowExclusiveLock;
 }
 
 /* ---- one visit ---- */
@@ -301,16 +316,21 @@ static void serve_other_node(uint32 i, const SharedVisit *shared)
 		visit->finished = true;
 	else if (try_lock(visit, visit->mode))
 		visit->locked = true;
+	else if (would_block_bulk_applier(visit))
+	{
+		stop_queue_worker(visit);
+		release_pin(visit);
+	}
 	else if (yields)
 		return;
 	else if (visit_branches_alone_hold(visit->id, &visit->tag, visit->mode))
-		visit->locked = try_to_pass_branches(visit);
+		visit->locked = try_with_guard(visit);
 	else if ((shared->spec.flags & LOCKS_NOWAIT) && shared->progress != VISIT_LOCKED)
 	{
 		set_progress(i, VISIT_REFUSED);
 		visit->finished = true;
 	}
-	else if (try_pin(visit) && try_to_pass_queue(visit))
+	else if (try_to_pass_queue(visit))
 		visit->locked = true;
 	else if (visit->pinned || visit->mode < ShareLock)
 		start_queue_worker(i);
@@ -334,6 +354,11 @@ static void serve_own_node(uint32 i, const SharedVisit *shared)
 		release_pin(visit);
 		visit->finished = true;
 		notify_owner(shared, true, false);
+	}
+	else if (would_block_bulk_applier(visit))
+	{
+		notify_owner(shared, false, visit->pinned);
+		release_pin(visit);
 	}
 	else if (!nowait && !visit->pinned && OidIsValid(visit->tag.locktag_field2) && try_pin(visit))
 		notify_owner(shared, true, false);

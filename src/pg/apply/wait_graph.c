@@ -13,6 +13,7 @@
 #include "wait_graph.h"
 
 #include "bulk.h"
+#include "lending.h"
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
@@ -300,7 +301,7 @@ static void add_edges_to_processes(const Collection *c, const LockInstanceData *
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = nodedb_shared->self,
 								.blocker_pid = (uint32) other->leaderPid,
-								.flags = LOCKS_EDGE_LOCAL});
+								.flags = holds ? LOCKS_EDGE_LOCAL : LOCKS_EDGE_COARSE});
 	}
 }
 
@@ -434,6 +435,18 @@ static void collect_waits(void)
 
 /* ---- the guard's turn ---- */
 
+/* PostgreSQL's own detector reorders a table's queue in the same way. */
+static void pass_table_queue(PGPROC *proc)
+{
+	const LOCK *lock = *(LOCK *volatile *) &proc->waitLock;
+	LOCKTAG tag;
+
+	if (lock == NULL)
+		return;
+	tag = lock->tag;
+	(void) lending_pass_queue(proc, &tag);
+}
+
 static void carry_out_verdicts(void)
 {
 	uint32 begin = pg_atomic_read_u32(&lock_shared->verdict_begin);
@@ -447,6 +460,8 @@ static void carry_out_verdicts(void)
 
 		if (proc != NULL)
 			lock_waiting_interrupt(proc, verdict.wait_id, verdict.verdict);
+		if (proc != NULL && verdict.verdict == LOCKS_PASS)
+			pass_table_queue(proc);
 		pg_atomic_write_u32(&lock_shared->verdict_begin, begin + 1);
 	}
 }

@@ -37,11 +37,14 @@
 #include "catalog/pg_trigger.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "rewrite/rewriteHandler.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
+#include "utils/rel.h"
 
 /* ---- modes ---- */
 
@@ -306,16 +309,63 @@ static void lock_replicated(const LockStmt *stmt, Oid relid)
 }
 
 /* As PostgreSQL's LockTableAclCheck() for the strong modes. */
-static bool may_lock(Oid relid)
+static bool may_lock(Oid relid, Oid role)
 {
 	char relkind = get_rel_relkind(relid);
 	bool missing = false;
 
 	return (relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE ||
 			relkind == RELKIND_VIEW) &&
-		   pg_class_aclcheck_ext(relid, GetUserId(),
-								 ACL_MAINTAIN | ACL_UPDATE | ACL_DELETE | ACL_TRUNCATE,
+		   pg_class_aclcheck_ext(relid, role, ACL_MAINTAIN | ACL_UPDATE | ACL_DELETE | ACL_TRUNCATE,
 								 &missing) == ACLCHECK_OK;
+}
+
+typedef struct ViewLocking
+{
+	const LockStmt *stmt;
+	Oid role;	 /* whose privileges count */
+	List *views; /* the enclosing ones */
+} ViewLocking;
+
+static void lock_parts(const ViewLocking *locking, Oid relid, bool with_children);
+
+/* Follows PostgreSQL's LockViewRecurse(), whose local locks must not come first (locks/tables.c). */
+static bool lock_tables_of_query(Node *node, ViewLocking *locking)
+{
+	ListCell *cell;
+
+	if (node == NULL)
+		return false;
+	if (!IsA(node, Query))
+		return expression_tree_walker(node, lock_tables_of_query, locking);
+	foreach (cell, ((Query *) node)->rtable)
+	{
+		const RangeTblEntry *table = lfirst(cell);
+
+		if (list_member_oid(locking->views, table->relid) || !may_lock(table->relid, locking->role))
+			continue;
+		lock_replicated(locking->stmt, table->relid);
+		lock_parts(locking, table->relid, table->inh);
+	}
+	return query_tree_walker((Query *) node, lock_tables_of_query, locking, QTW_IGNORE_JOINALIASES);
+}
+
+/* Locks the children of a table, or the tables of a view. */
+static void lock_parts(const ViewLocking *locking, Oid relid, bool with_children)
+{
+	ViewLocking inner = {locking->stmt, .views = lappend_oid(list_copy(locking->views), relid)};
+	Relation view;
+	ListCell *cell;
+
+	foreach (cell, with_children ? find_all_inheritors(relid, NoLock, NULL) : NIL)
+		lock_replicated(locking->stmt, lfirst_oid(cell));
+	if (get_rel_relkind(relid) != RELKIND_VIEW ||
+		(locking->stmt->nowait && !ConditionalLockRelationOid(relid, locking->stmt->mode)) ||
+		(view = try_table_open(relid, locking->stmt->mode)) == NULL)
+		return;
+	inner.role = RelationHasSecurityInvoker(view) ? GetUserId() : view->rd_rel->relowner;
+	(void) lock_tables_of_query(copyObjectImpl(get_view_query(view)), &inner);
+	table_close(view, NoLock);
 }
 
 /* Returns false if PostgreSQL is going to refuse the name. */
@@ -323,19 +373,17 @@ static bool lock_named_table(const LockStmt *stmt, RangeVar *name)
 {
 	Oid locked = InvalidOid;
 	Oid relid;
-	ListCell *cell;
 
 	/* The name can mean another table after the wait. */
 	while ((relid = RangeVarGetRelid(name, NoLock, true)) != locked)
 	{
-		if (!OidIsValid(relid) || !may_lock(relid))
+		if (!OidIsValid(relid) || !may_lock(relid, GetUserId()))
 			return false;
 		lock_replicated(stmt, relid);
 		locked = relid;
 	}
-	if (OidIsValid(relid) && name->inh)
-		foreach (cell, find_all_inheritors(relid, NoLock, NULL))
-			lock_replicated(stmt, lfirst_oid(cell));
+	if (OidIsValid(relid))
+		lock_parts(&(ViewLocking){stmt}, relid, name->inh);
 	return OidIsValid(relid);
 }
 
