@@ -218,7 +218,8 @@ int table_change(ChangeKind kind, List *settings)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
 	change = palloc(sizeof(Change) + body->len);
 	*change = (Change){.kind = kind, .size = body->len};
-	memcpy(change->settings, body->data, body->len);
+	if (body->len > 0)
+		memcpy(change->settings, body->data, body->len);
 	databases_run(databases_home_oid(), run_change, change, sizeof(Change) + change->size);
 	return change->version;
 }
