@@ -36,6 +36,7 @@
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 #define OID_PROVIDER "nodedb dropped OID "
@@ -159,6 +160,8 @@ static void record_pending(void)
 
 	SET_LOCKTAG_OBJECT(writers, InvalidOid, SecLabelRelationId, InvalidOid, 0);
 	(void) take_lock(writers, ExclusiveLock);
+	/* The last statement's snapshot is gone, and writing to a table with TOAST needs one. */
+	PushActiveSnapshot(GetCatalogSnapshot(SecLabelRelationId));
 	while (pending != NIL)
 	{
 		RecordedToken mapping = ((Choice *) llast(pending))->mapping;
@@ -168,6 +171,7 @@ static void record_pending(void)
 		if (!is_recorded(mapping))
 			record_mapping(mapping.catalog, mapping.object, mapping.token);
 	}
+	PopActiveSnapshot();
 }
 
 void value_tokens_check_at_xact(XactEvent event)
