@@ -22,6 +22,7 @@ C_CODE = """
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "fmgr.h"
+#include "storage/lmgr.h"
 #include "utils/syscache.h"
 PG_MODULE_MAGIC;
 PG_FUNCTION_INFO_V1(swap_files);
@@ -32,6 +33,8 @@ Datum swap_files(PG_FUNCTION_ARGS)
     HeapTuple b = SearchSysCacheCopy1(RELOID, PG_GETARG_DATUM(1));
     Oid file = ((Form_pg_class) GETSTRUCT(a))->relfilenode;
 
+    LockRelationOid(PG_GETARG_OID(0), ShareUpdateExclusiveLock);
+    LockRelationOid(PG_GETARG_OID(1), ShareUpdateExclusiveLock);
     ((Form_pg_class) GETSTRUCT(a))->relfilenode = ((Form_pg_class) GETSTRUCT(b))->relfilenode;
     ((Form_pg_class) GETSTRUCT(b))->relfilenode = file;
     CatalogTupleUpdate(catalog, &a->t_self, a);
