@@ -44,8 +44,9 @@ typedef struct Findings
 	bool is_listing;
 	bool reads_constraints;
 	bool tests_constraint_parent;
-	Bitmapset *letters; /* its constants of type "char" */
-	List *used_outputs; /* the TargetEntry nodes that have been examined */
+	Bitmapset *letters;	  /* its constants of type "char" */
+	List *used_outputs;	  /* the TargetEntry nodes that have been examined */
+	List *tested_outputs; /* the same, for uses in a condition */
 } Findings;
 
 typedef struct Survey
@@ -88,6 +89,28 @@ static void note_column(const Var *var, const Survey *survey)
 	survey->found->tests_constraint_parent |= tested == Anum_pg_constraint_conparentid;
 }
 
+static bool is_storage_column(AttrNumber number)
+{
+	return number == Anum_pg_class_relfilenode || number == Anum_pg_class_reltoastrelid ||
+		   number == Anum_pg_class_relfrozenxid || number == Anum_pg_class_relminmxid;
+}
+
+/* From a whole row of pg_class, as in (c).relfrozenxid or to_json(c) ->> 'relfrozenxid'. */
+static bool extracts_storage_column(const Node *node)
+{
+	const FieldSelect *field = (const FieldSelect *) node;
+	const Const *key = (const Const *) node;
+	NameData name;
+
+	if (IsA(node, FieldSelect))
+		return exprType((Node *) field->arg) == RelationRelation_Rowtype_Id &&
+			   is_storage_column(field->fieldnum);
+	if (!IsA(node, Const) || key->consttype != TEXTOID || key->constisnull)
+		return false;
+	namestrcpy(&name, TextDatumGetCString(key->constvalue));
+	return is_storage_column(get_attnum(RelationRelationId, NameStr(name)));
+}
+
 static bool is_about_storage(const Var *var, const Survey *survey)
 {
 	Oid catalog = catalog_of(var, survey);
@@ -98,9 +121,7 @@ static bool is_about_storage(const Var *var, const Survey *survey)
 		return catalog == AccessMethodRelationId && survey->is_in_filter;
 	if (var->varattno == Anum_pg_class_relam)
 		return survey->is_in_filter;
-	return var->varattno == Anum_pg_class_relfilenode ||
-		   var->varattno == Anum_pg_class_reltoastrelid ||
-		   var->varattno == Anum_pg_class_relfrozenxid || var->varattno == Anum_pg_class_relminmxid;
+	return is_storage_column(var->varattno);
 }
 
 /* A join with pg_am only fetches a name, as for the description of an index. */
@@ -131,21 +152,51 @@ static bool has_prefix(const char *text, const char *prefix)
 	return text != NULL && strncmp(text, prefix, strlen(prefix)) == 0;
 }
 
+static bool is_storage_function(Oid function)
+{
+	static const char *const prefixes[] = {"pg_stat_get_",
+										   "pg_partition_",
+										   "pg_relation_file",
+										   "pgstat",
+										   "pg_relpages",
+										   "pg_prewarm",
+										   "pg_freespace",
+										   "pg_visibility",
+										   "pg_check_frozen",
+										   "pg_check_visible",
+										   "pg_truncate_visibility",
+										   "verify_heapam",
+										   "get_raw_page",
+										   "bt_index_",
+										   "bt_metap",
+										   "bt_page_",
+										   "brin_summarize_",
+										   "gin_clean_pending",
+										   "gin_index_check"};
+	const char *name = get_func_name(function);
+
+	for (int i = 0; i < (int) lengthof(prefixes); i++)
+		if (has_prefix(name, prefixes[i]))
+			return true;
+	return get_func_namespace(function) == nodedb_schema_oid();
+}
+
 static bool needs_real_catalogs(Node *node, Survey *survey);
 
 /* For a column of the survey's innermost query, or for all its columns if the number is 0. */
 static bool output_needs_real_catalogs(AttrNumber number, Survey *survey)
 {
+	List **examined =
+		survey->is_in_condition ? &survey->found->tested_outputs : &survey->found->used_outputs;
 	ListCell *cell;
 
 	foreach (cell, linitial_node(Query, survey->queries)->targetList)
 	{
 		TargetEntry *output = lfirst(cell);
 
-		if ((number != 0 && number != output->resno) ||
-			list_member_ptr(survey->found->used_outputs, output))
+		if ((number != 0 && number != output->resno) || list_member_ptr(*examined, output))
 			continue;
-		survey->found->used_outputs = lappend(survey->found->used_outputs, output);
+		*examined = lappend(*examined, output);
 		if (needs_real_catalogs((Node *) output->expr, survey))
 			return true;
 	}
@@ -154,7 +205,8 @@ static bool output_needs_real_catalogs(AttrNumber number, Survey *survey)
 
 static bool source_needs_real_catalogs(const Var *var, const Survey *survey)
 {
-	Survey inner = {survey->found, list_copy_tail(survey->queries, (int) var->varlevelsup)};
+	Survey inner = {survey->found, list_copy_tail(survey->queries, (int) var->varlevelsup),
+					survey->is_in_condition && var->varattno > 0};
 	const RangeTblEntry *table = rt_fetch(var->varno, linitial_node(Query, inner.queries)->rtable);
 	Node *source = (Node *) table->subquery;
 	ListCell *cell;
@@ -210,6 +262,8 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
 {
 	if (node == NULL || joins_access_method(node, survey))
 		return false;
+	if (extracts_storage_column(node))
+		return true;
 	if (IsA(node, Query))
 		return query_needs_real_catalogs((Query *) node, true, survey);
 	if (IsA(node, FromExpr) || IsA(node, JoinExpr))
@@ -232,16 +286,8 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
 				bms_add_member(survey->found->letters, DatumGetUInt8(((Const *) node)->constvalue));
 		return names_shard((Const *) node);
 	}
-	if (IsA(node, FuncExpr))
-	{
-		Oid function = ((FuncExpr *) node)->funcid;
-		const char *name = get_func_name(function);
-
-		if (has_prefix(name, "pg_stat_get_") || has_prefix(name, "pg_partition_") ||
-			has_prefix(name, "pg_relation_file") || has_prefix(name, "pgstat") ||
-			get_func_namespace(function) == nodedb_schema_oid())
-			return true;
-	}
+	if (IsA(node, FuncExpr) && is_storage_function(((FuncExpr *) node)->funcid))
+		return true;
 	return expression_tree_walker(node, needs_real_catalogs, survey);
 }
 
