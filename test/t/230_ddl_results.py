@@ -208,16 +208,19 @@ def other_values_travel_as_rows(c):
 @test
 def the_hash_of_an_enum_comes_from_the_origin(c):
     make(c, "CREATE TYPE shade AS ENUM ('dark', 'light')",
+         "CREATE OPERATOR ### (FUNCTION = hashenum, RIGHTARG = anyenum)",
          "CREATE TABLE shaded AS SELECT 'dark'::shade AS s, 0 AS n")
     for change in ("ADD a int GENERATED ALWAYS AS (hashenum(s)) STORED",
                    "ADD b int8 GENERATED ALWAYS AS (hash_record_extended((1, s), 0)) STORED",
                    "ADD c int DEFAULT hashenum('light'::shade)",
+                   "ADD d int GENERATED ALWAYS AS (### s) STORED",
                    "ALTER n TYPE int USING hash_array(ARRAY[s])"):
         migrate(c, "ALTER TABLE shaded " + change)
         same_everywhere(c, "shaded")
     split = "CREATE TABLE split (s %s) PARTITION BY LIST ((hash_array(s) & 1))"
     fails("0A000", migrate, c, split % "shade[]")
-    migrate(c, split % "int[]")
+    fails("0A000", migrate, c, "CREATE TABLE split (s shade) PARTITION BY LIST ((### s))")
+    migrate(c, split % "int[]", "DROP TABLE split")
 
 
 @test
@@ -240,7 +243,8 @@ def a_row_type_keeps_the_fields_that_a_key_compares(c):
             fails("0A000", migrate, c, "DROP DOMAIN digit CASCADE")
         migrate(c, "DROP TYPE digit, duo, nest CASCADE", "DROP TABLE IF EXISTS keyed")
     make(c, "CREATE TYPE duo AS (a int, b int); CREATE TABLE keyed (v duo);"
-         " CREATE INDEX ON keyed (((v).a)) INCLUDE (v)", "ALTER TYPE duo DROP ATTRIBUTE b")
+         " CREATE INDEX ON keyed (((v).a)) INCLUDE (v)", "ALTER TYPE duo DROP ATTRIBUTE b",
+         "DROP TABLE keyed")
 
 
 @test

@@ -48,12 +48,19 @@ static bool any_holds_oids(const List *arguments)
 	return false;
 }
 
+static bool is_hash(Oid function, void *unused)
+{
+	return oid_hashes_in_function(function);
+}
+
 static bool find_call(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
-	if (IsA(node, FuncExpr) && oid_hashes_in_function(((FuncExpr *) node)->funcid) &&
-		any_holds_oids(((FuncExpr *) node)->args))
+	/* The other nodes with operators need a comparison, which none of the functions is. */
+	if ((IsA(node, FuncExpr) || IsA(node, OpExpr)) &&
+		check_functions_in_node(node, is_hash, NULL) &&
+		any_holds_oids(IsA(node, OpExpr) ? ((OpExpr *) node)->args : ((FuncExpr *) node)->args))
 		return true;
 	return expression_tree_walker(node, find_call, context);
 }
