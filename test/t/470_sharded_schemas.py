@@ -63,6 +63,10 @@ LISTINGS = (
     "SELECT relname FROM pg_stat_user_tables WHERE schemaname = current_schema()",
     f"WITH c AS (SELECT * FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r')"
     " SELECT (SELECT array_agg(relname ORDER BY relname) FROM c)",
+    f"WITH c AS (TABLE pg_class) SELECT relname FROM c WHERE relnamespace = {HERE} AND relkind = 'r'",
+    f"SELECT * FROM (SELECT relname, relkind::text FROM pg_class WHERE relnamespace = {HERE}) c"
+    " WHERE relkind = 'r'",
+    f"SELECT to_json(c) ->> 'relname' FROM pg_class c WHERE relnamespace = {HERE} AND relkind = 'r'",
     "SELECT relname, amname FROM pg_class JOIN pg_am a ON a.oid = relam"
     f" WHERE relnamespace = {HERE} AND relkind = 'i'",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
@@ -168,6 +172,20 @@ def listings_show_tables_instead_of_shards(c):
         p.run("TABLE firm", "TABLE item", "EXECUTE tables", *LISTINGS)
         p.sharded.execute("SET nodedb.show_shards = on")
         equal(len(p.sharded.execute("EXECUTE tables")), 8)
+
+
+@test
+def queries_about_storage_show_shards(c):
+    with schema(c, "stored", SHOP) as p:
+        p.shard("item")
+        p.sharded.execute("CREATE EXTENSION pg_prewarm; CREATE EXTENSION amcheck")
+        tables = f"FROM pg_class c WHERE relkind = 'r' AND relnamespace = {HERE}"
+        indexes = "FROM pg_stat_user_indexes WHERE schemaname = 'stored'"
+        for rest in (f"pg_prewarm(indexrelid) {indexes}", f"bt_index_check(indexrelid) {indexes}",
+                     f"to_jsonb(c) ->> 'relfrozenxid' {tables}",
+                     f"(c).relfrozenxid FROM (SELECT relname, c {tables}) s"):
+            equal({row[0] for row in p.sharded.execute("SELECT relname, " + rest)},
+                  {"firm", "item_0", "item_1"}, rest)
 
 
 @test
@@ -823,11 +841,47 @@ def a_hidden_shard_is_not_taken_for_another_object(c):
                                   ("42P07", "CREATE TABLE IF NOT EXISTS log_1 (LIKE log)"),
                                   ("42P07", "CREATE TABLE IF NOT EXISTS log_1 AS TABLE log"),
                                   ("42P07", "CREATE UNIQUE INDEX IF NOT EXISTS log_1 ON log (t)"),
+                                  ("42P07", "CREATE SEQUENCE IF NOT EXISTS log_1"),
+                                  ("42809", "ALTER TABLE IF EXISTS log_1 SET SCHEMA public"),
                                   ("42809", "ALTER TABLE IF EXISTS log_1 RENAME TO older")):
             fails(sqlstate, p.sharded.execute, command)
         p.sharded.execute("BEGIN; SET nodedb.show_shards = on; DROP TABLE log_1; ROLLBACK")
         p.run("CREATE TEMP TABLE IF NOT EXISTS log_1 ()", "DROP TABLE log_1", "TABLE log",
               "DROP TABLE IF EXISTS log_1, log")
+
+
+@test
+def restoring_a_namesake_leaves_a_shard_alone(c):
+    with schema(c, "clash", "CREATE TABLE doc AS SELECT t FROM generate_series(1, 30) t") as p:
+        p.shard("doc")
+        row = p.sharded.value("SELECT min(t) FROM doc_1")
+        p.plain.execute(f"CREATE TABLE doc_1 AS SELECT {row} AS t; CREATE INDEX ON doc_1 (t);"
+                        " GRANT ALL ON doc_1 TO reader; ALTER TABLE doc_1 OWNER TO keeper")
+        for options in ["--clean", "--if-exists"], ["--clean", "--inserts"], []:
+            text = client("pg_dump", "-tclash.doc_1", *options, c.dsn(1, untidy.DATABASE))
+            client("psql", "-Xqf-", c.dsn(1), text=text)
+            p.run("TABLE doc")
+        equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [])
+        text = client("pg_dump", "-cnclash", c.dsn(1) + " options=-cnodedb.show_shards=on")
+        client("psql", "-Xqf-", "-vON_ERROR_STOP=1", c.dsn(1), text=text)
+        p.run("TABLE doc")
+
+
+@test
+def a_command_on_a_shard_needs_no_new_snapshot(c):
+    with schema(c, "rebuilt", SHOP) as p, c.connect(1) as holder:
+        p.shard("item")
+        for level, options in (("serializable", ""), ("serializable", "(VERBOSE)"),
+                               ("repeatable read", "(VERBOSE)"), ("serializable", "(CONCURRENTLY)")):
+            p.sharded.execute(f"SET default_transaction_isolation = '{level}'")
+            holder.execute("BEGIN; LOCK rebuilt.item_1 IN ROW EXCLUSIVE MODE")
+            p.sharded.send(f"REINDEX {options} TABLE item_1")
+            poll("REINDEX to wait",
+                 lambda: c.value(1, "SELECT count(*) FROM pg_stat_activity WHERE state = 'active'"
+                                    " AND wait_event IS NOT NULL AND query ^@ 'REINDEX'") == "1")
+            c.execute(2, "UPDATE rebuilt.firm SET name = name || 'x'")
+            holder.execute("COMMIT")
+            p.sharded.result()
 
 
 @test

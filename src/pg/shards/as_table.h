@@ -44,6 +44,10 @@ extern List *named_shards_find_tables(const UtilityCall *call);
 extern void named_shards_warn(const List *tables);
 /* Raises an error if the command would drop a hidden shard, or take one for another object. */
 extern void named_shards_refuse_accident(const Node *stmt);
+/* Raises an error if this session's restore has tried to create a table with this shard's name. */
+extern void named_shards_refuse_namesake(Oid relid);
+/* Whether a restore drops a hidden shard. The caller skips that, so the shard goes with its table. */
+extern bool named_shards_skips_drop(const Node *stmt);
 /* A dump that attaches a table's shards also adds their constraints, perhaps in other sessions. */
 extern void named_shards_note_attached(Oid partition);
 extern bool named_shards_were_attached(Oid relid);

@@ -11,6 +11,7 @@
 
 #include "catalog_view.h"
 #include "ddl/restore_local.h"
+#include "session/read.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 
@@ -23,6 +24,10 @@
 #include "miscadmin.h"
 #include "parser/scansup.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
+
+/* The shards whose names this session's restore has wanted for its own tables. */
+static List *namesakes = NIL;
 
 static Oid table_of(Oid relid)
 {
@@ -69,11 +74,17 @@ static Oid find_existing(const Node *stmt)
 	const CreateTableAsStmt *query = (const CreateTableAsStmt *) stmt;
 	const IndexStmt *index = (const IndexStmt *) stmt;
 	const RenameStmt *rename = (const RenameStmt *) stmt;
+	const CreateSeqStmt *sequence = (const CreateSeqStmt *) stmt;
+	const AlterObjectSchemaStmt *move = (const AlterObjectSchemaStmt *) stmt;
 
 	if (IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt))
 		return find_namesake(table->if_not_exists && table->partbound == NULL, table->relation);
 	if (IsA(stmt, CreateTableAsStmt))
 		return find_namesake(query->if_not_exists, query->into->rel);
+	if (IsA(stmt, CreateSeqStmt))
+		return find_namesake(sequence->if_not_exists, sequence->sequence);
+	if (IsA(stmt, AlterObjectSchemaStmt) && move->missing_ok && move->objectType == OBJECT_TABLE)
+		return RangeVarGetRelid(move->relation, NoLock, true);
 	if (IsA(stmt, IndexStmt) && index->if_not_exists)
 	{
 		Oid indexed = RangeVarGetRelid(index->relation, NoLock, true);
@@ -87,17 +98,92 @@ static Oid find_existing(const Node *stmt)
 	return InvalidOid;
 }
 
+static bool restore_hides_shards(void)
+{
+	return restore_is_running() && !nodedb_show_shards && shard_tree_is_supported();
+}
+
+/* A dump that has the shards as partitions drops them before their table, so that must succeed. */
+bool named_shards_skips_drop(const Node *stmt)
+{
+	const DropStmt *drop = (const DropStmt *) stmt;
+	RangeVar *name;
+
+	if (!IsA(stmt, DropStmt) || drop->removeType != OBJECT_TABLE ||
+		list_length(drop->objects) != 1 || !restore_hides_shards())
+		return false;
+	name = makeRangeVarFromNameList(linitial(drop->objects));
+	if (!shard_tree_is_shard(RangeVarGetRelid(name, NoLock, true)))
+		return false;
+	ereport(NOTICE,
+			(errmsg("shard \"%s\" is only dropped with its table, skipping", name->relname)));
+	return true;
+}
+
+void named_shards_refuse_namesake(Oid relid)
+{
+	if (list_member_oid(namesakes, relid) && restore_hides_shards() && shard_tree_is_shard(relid))
+		refuse_name(ERRCODE_WRONG_OBJECT_TYPE, relid);
+}
+
+/* The table that a command of a dump fills or completes, or NULL. */
+static const RangeVar *restored_table(const Node *stmt)
+{
+	const GrantStmt *grant = (const GrantStmt *) stmt;
+
+	switch (nodeTag(stmt))
+	{
+		case T_CopyStmt:
+			return ((const CopyStmt *) stmt)->relation;
+		case T_AlterTableStmt:
+			return ((const AlterTableStmt *) stmt)->relation;
+		case T_IndexStmt:
+			return ((const IndexStmt *) stmt)->relation;
+		case T_CreateTrigStmt:
+			return ((const CreateTrigStmt *) stmt)->relation;
+		case T_CreatePolicyStmt:
+			return ((const CreatePolicyStmt *) stmt)->table;
+		case T_GrantStmt:
+			return IsA(linitial(grant->objects), RangeVar) ? linitial(grant->objects) : NULL;
+		default:
+			return NULL;
+	}
+}
+
+/* A restore continues after CREATE TABLE has failed, and would load its rows into the shard. */
+static void check_restored_table(const Node *stmt)
+{
+	Oid existing = IsA(stmt, CreateStmt) && !((const CreateStmt *) stmt)->if_not_exists
+					   ? find_namesake(true, ((const CreateStmt *) stmt)->relation)
+					   : InvalidOid;
+
+	if (shard_tree_is_shard(existing))
+	{
+		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+		namesakes = list_append_unique_oid(namesakes, existing);
+		MemoryContextSwitchTo(caller);
+		refuse_name(ERRCODE_DUPLICATE_TABLE, existing);
+	}
+	if (namesakes != NIL && restored_table(stmt) != NULL)
+		named_shards_refuse_namesake(RangeVarGetRelid(restored_table(stmt), NoLock, true));
+}
+
 void named_shards_refuse_accident(const Node *stmt)
 {
 	Oid existing;
 
-	/* A dump that has the shards as partitions drops them before their table. */
-	if (nodedb_show_shards || GetCommandLogLevel((Node *) stmt) != LOGSTMT_DDL ||
-		restore_is_running() || !shard_tree_is_supported())
+	if (nodedb_show_shards ||
+		(GetCommandLogLevel((Node *) stmt) != LOGSTMT_DDL && !IsA(stmt, CopyStmt)) ||
+		!shard_tree_is_supported())
 		return;
+	if (restore_is_running())
+		check_restored_table(stmt);
 	existing = find_existing(stmt);
 	if (shard_tree_is_shard(table_of(existing)))
-		refuse_name(IsA(stmt, RenameStmt) ? ERRCODE_WRONG_OBJECT_TYPE : ERRCODE_DUPLICATE_TABLE,
+		refuse_name(IsA(stmt, RenameStmt) || IsA(stmt, AlterObjectSchemaStmt)
+						? ERRCODE_WRONG_OBJECT_TYPE
+						: ERRCODE_DUPLICATE_TABLE,
 					existing);
 	if (IsA(stmt, DropStmt) && ((DropStmt *) stmt)->removeType == OBJECT_TABLE)
 		check_dropped_tables(((DropStmt *) stmt)->objects);
@@ -172,19 +258,31 @@ static List *find_sharded_tables(const char *text)
 	return tables;
 }
 
+static bool may_move_indexes(const Node *stmt)
+{
+	return IsA(stmt, ReindexStmt) && ((const ReindexStmt *) stmt)->params != NIL;
+}
+
 List *named_shards_find_tables(const UtilityCall *call)
 {
 	const PlannedStmt *pstmt = call->pstmt;
 	bool is_internal = call->context != PROCESS_UTILITY_TOPLEVEL && call->dest == None_Receiver;
 	const char *text = call->source + Max(pstmt->stmt_location, 0);
+	List *tables;
 
 	if (is_internal || MyBackendType != B_BACKEND || restore_is_running() ||
 		(GetCommandLogLevel(pstmt->utilityStmt) != LOGSTMT_DDL &&
-		 !IsA(pstmt->utilityStmt, ReindexStmt)))
+		 !may_move_indexes(pstmt->utilityStmt)))
 		return NIL;
 	if (pstmt->stmt_len > 0)
 		text = pnstrdup(text, pstmt->stmt_len);
-	return has_shard_number(text) && shard_tree_is_supported() ? find_sharded_tables(text) : NIL;
+	tables = has_shard_number(text) && shard_tree_is_supported() ? find_sharded_tables(text) : NIL;
+	/* The warning reads a replicated table, so choose the transaction's snapshot now, as for DO. */
+	if (tables != NIL)
+		read_before_utility(
+			&(PlannedStmt){.type = T_PlannedStmt, .utilityStmt = (Node *) makeNode(DoStmt)},
+			call->context);
+	return tables;
 }
 
 void named_shards_warn(const List *tables)
@@ -195,6 +293,7 @@ void named_shards_warn(const List *tables)
 	{
 		Oid relid = lfirst_oid(cell);
 
+		read_take_first_snapshot(); /* CONCURRENTLY has begun another transaction */
 		CommandCounterIncrement();
 		if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE && !shard_dump_is_whole(relid))
 			ereport(WARNING,

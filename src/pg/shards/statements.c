@@ -26,6 +26,7 @@
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
+#include "parser/parsetree.h"
 #include "parser/scansup.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
@@ -70,6 +71,8 @@ PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 {
 	bool reads_catalog = false;
 
+	if (query->commandType == CMD_INSERT)
+		named_shards_refuse_namesake(rt_fetch(query->resultRelation, query->rtable)->relid);
 	(void) adapt_tables((Node *) query, &reads_catalog);
 	if (reads_catalog)
 		listing_hide_shards(query);
@@ -345,7 +348,7 @@ void shard_statements_utility(UtilityCall *call)
 			drop_without_emptying_tables(call);
 			return;
 		}
-		if (own_access_restore(call))
+		if (named_shards_skips_drop(stmt) || own_access_restore(call))
 			return;
 		if (IsA(stmt, IndexStmt))
 			warn_of_index_without_parts((IndexStmt *) stmt);
