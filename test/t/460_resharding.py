@@ -200,6 +200,22 @@ def a_replica_locks_no_shard_while_it_waits_for_the_table(c):
 
 
 @test
+def a_connected_table_is_locked_before_its_shards(c):
+    """Its writer locks a shard next, and would deadlock with the command."""
+    make(c, "CREATE TABLE memo (tenant smallint REFERENCES account)")
+    locks = ("SELECT relation::regclass, granted FROM pg_locks"
+             " WHERE mode = 'ExclusiveLock' AND relation::regclass::text ~ '^account'")
+    with c.connect(1) as writer, Session(c, 1, "SET deadlock_timeout = '1h'") as session:
+        writer.execute("BEGIN; UPDATE account SET n = n WHERE false")
+        session.start("BEGIN; SELECT nodedb.create_distributed_table('memo', 'tenant', 2); COMMIT")
+        poll("the command's wait", lambda: ("account", "f") in c.execute(1, locks), SECONDS)
+        equal([name for name, _ in c.execute(1, locks) if name != "account"], [])
+        writer.execute("UPDATE account SET n = n; COMMIT")
+        equal(session.end(), "ok")
+    make(c, "DROP TABLE memo")
+
+
+@test
 def older_snapshots_get_a_serialization_failure(c):
     make(c, "CREATE TABLE old (id int PRIMARY KEY, k bigserial)",
          "INSERT INTO old SELECT generate_series(1, 9)")

@@ -4,11 +4,13 @@
  */
 #include "ddl_internal.h"
 
+#include "shard_tree.h"
 #include "util/catalog_scan.h"
 
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_inherits.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -67,6 +69,14 @@ Oid ddl_sharded_table(CallStmt *stmt)
 List *ddl_sharding_tables(CallStmt *stmt)
 {
 	Oid relid = ddl_sharded_table(stmt);
+	List *connected = OidIsValid(relid) ? ddl_sharding_locks(relid) : NIL;
+	List *tables = list_copy(connected);
+	ListCell *cell;
 
-	return OidIsValid(relid) ? ddl_sharding_locks(relid) : NIL;
+	/* Shards are locked as their table's children. Writers would deadlock with another order. */
+	foreach (cell, connected)
+		if (shard_tree_is_sharded(lfirst_oid(cell)))
+			tables =
+				list_difference_oid(tables, find_inheritance_children(lfirst_oid(cell), NoLock));
+	return tables;
 }
