@@ -45,6 +45,23 @@ def table_is_made(c):
 
 
 @test
+def materialized_view(c):
+	make(c, "CREATE MATERIALIZED VIEW m AS SELECT g AS id, g % 2 AS a FROM generate_series(1, 10) g")
+	c.execute(1, "CREATE INDEX CONCURRENTLY ON m (a, abs(id))")
+	valid_everywhere(c, "m_a_abs_idx")
+	fails("23505", c.execute, 2, "CREATE UNIQUE INDEX CONCURRENTLY m_a ON m (a)")
+	nowhere(c, "m_a")
+	c.execute(2, "CREATE UNIQUE INDEX CONCURRENTLY m_id ON m (id)")
+	c.execute(3, "REFRESH MATERIALIZED VIEW CONCURRENTLY m")
+	used(c, "m_id", "SELECT * FROM m WHERE id = 1")
+	c.execute(3, "REFRESH MATERIALIZED VIEW m WITH NO DATA")
+	c.execute(1, "CREATE UNIQUE INDEX CONCURRENTLY m_a ON m (a)")
+	fails("23505", c.execute, 2, "REFRESH MATERIALIZED VIEW m")
+	same_schema(c)
+	c.execute(1, "DROP MATERIALIZED VIEW m")
+
+
+@test
 def built_on_every_node(c):
 	for n, i in enumerate(c):
 		name = "t_by_%d" % i

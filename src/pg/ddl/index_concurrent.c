@@ -204,6 +204,7 @@ bool ddl_is_concurrent_build(Node *stmt)
 	if (!OidIsValid(relid) || ddl_relation_scope(relid) != DDL_CLUSTER)
 		return false;
 	return get_rel_relkind(relid) == RELKIND_RELATION ||
+		   get_rel_relkind(relid) == RELKIND_MATVIEW ||
 		   (((IndexStmt *) stmt)->relation->inh && sharded_shards(relid) != NIL);
 }
 
@@ -250,7 +251,8 @@ static void refuse(IndexStmt *stmt, Oid relid)
 	AclResult create;
 
 	if (!object_ownercheck(RelationRelationId, relid, GetUserId()))
-		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(relid));
+		aclcheck_error(ACLCHECK_NOT_OWNER, get_relkind_objtype(get_rel_relkind(relid)),
+					   get_rel_name(relid));
 	create =
 		object_aclcheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId(), ACL_CREATE);
 	if (create != ACLCHECK_OK)
