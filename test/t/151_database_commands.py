@@ -313,6 +313,42 @@ def replayed_function_cannot_rename_a_database(c):
     equal(described(c, "taken"), None)
 
 
+def swap_behind_sessions(c, origin):
+    """Node 2 lags, so its logins still find the database that has lost the name."""
+    for name in ("live", "next"):
+        run(c, 1, "CREATE DATABASE " + name)
+        run(c, 1, "CREATE TABLE t (v int)", database=name)
+    stop_applier(c, 2, "apply-read,run-read")
+    with unprepared(c, 1):
+        run(c, 1, "SET nodedb.schema_wait = 0", "ALTER DATABASE live RENAME TO former",
+            "ALTER DATABASE next RENAME TO live", database=origin)
+    with connect(c, 2, "live") as writer, connect(c, 2, "live") as reader, \
+            concurrent.futures.ThreadPoolExecutor() as pool:
+        writer.execute("SET nodedb.read_consistency = local; SET nodedb.stop_at = 'proposed'")
+        insert = pool.submit(writer.execute, "INSERT INTO t VALUES (1)")
+        stopped(c, 2, "proposed", writer.pid)
+        c.execute(2, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
+        c.execute(2, "SELECT pg_reload_conf()", consistency="local")
+
+        def has_caught_up():
+            for event in ("apply-read", "run-read", "proposed"):
+                release(c, 2, event)
+            return insert.done() and not c.execute(2, DATABASE, "next", consistency="local")
+        poll("node 2 to catch up", has_caught_up)
+        fails(("57P01", "40001"), insert.result)
+        fails("57P01", reader.execute, "BEGIN; TABLE t")
+    run(c, 2, "INSERT INTO t VALUES (2)", database="live")
+    equal(on_each(c, "former", "SELECT count(*) FROM t"), ["0"] * 3)
+    equal(on_each(c, "live", "SELECT sum(v) FROM t"), ["2"] * 3)
+    run(c, 1, "DROP DATABASE former", "DROP DATABASE live")
+
+
+@test
+def rename_ends_the_sessions_that_it_has_missed(c):
+    for origin in ("postgres", "unrelated"):
+        swap_behind_sessions(c, origin)
+
+
 def late_copies(c):
     """How often the nodes have copied a template while their other commits waited."""
     return sum(c.log(i).count("copying the template of new database") for i in c)

@@ -25,6 +25,7 @@
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_database.h"
 #include "catalog/pg_enum.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
@@ -365,6 +366,11 @@ void value_names_take_keys(void)
 		(void) take_shared_key(list_nth(writer.uses, i));
 }
 
+void value_names_use_database(const char *name)
+{
+	writeset_name_key(name_key(DatabaseRelationId, name));
+}
+
 void value_names_check(void)
 {
 	if (!value_names_are_used())
@@ -471,7 +477,7 @@ void value_names_check_resolved(void)
 
 static void take_exclusive_key(Oid catalog, uint64 key)
 {
-	if (catalog == AuthIdRelationId)
+	if (catalog == AuthIdRelationId || catalog == DatabaseRelationId)
 	{
 		writeset_key(key, KEY_REL_ACCESS_EXCLUSIVE);
 		return;

@@ -36,6 +36,8 @@ extern void value_names_use_row_type(TupleDesc desc);
 extern bool value_names_are_used(void);
 /* Add the shared keys to the write set. Call this at the commit, outside any subtransaction. */
 extern void value_names_take_keys(void);
+/* Conflict with a rename of this database after the base. The caller checks for an earlier one. */
+extern void value_names_use_database(const char *name);
 /* Raise an error if anything has changed. Call this after a base is sampled. */
 extern void value_names_check(void);
 /* The same before a command is added to the write set. What passes is not checked again. */

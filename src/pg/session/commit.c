@@ -40,6 +40,7 @@
 #include "notify.h"
 #include "read.h"
 #include "reference.h"
+#include "renamed_database.h"
 #include "session_order.h"
 #include "state/commit/throttle.h"
 #include "wait.h"
@@ -909,6 +910,7 @@ commit_encode_part(NdBuf *entry, const TxnPart *part, uint64 read_base, const En
 	TxnPart		ranged = range_keys_add(part);
 
 	value_names_check();
+	renamed_database_check();
 	nd_buf_init(entry);
 	session_order_encode(entry, part->group);
 	commit_name_database(entry);
@@ -1133,7 +1135,10 @@ commit_pre_commit(void)
 	/* Only group 1 reaches every node, and is sure to give this backend a turn. */
 	parts_include_default(replicas_are_partial() && (commit_action_is_set() || notify_is_pending()));
 	if (writeset_has_ops())
+	{
 		reference_before_commit();
+		renamed_database_take_key();
+	}
 	parts = parts_make(&n);
 	if (!writeset_has_ops() && !reads_from_several(parts, n))
 	{

@@ -14,6 +14,7 @@
 
 #include "hooks.h"
 #include "shmem.h"
+#include "renamed_database.h"
 #include "stale_login.h"
 #include "state/member/witness.h"
 #include "commit.h"
@@ -287,6 +288,7 @@ session_executor_start(QueryDesc *query, const ExecutorCall *call)
 			on_conflict_note_plan(query->plannedstmt);
 			row_locks_prefetch(query);
 			read_before_executor(query);
+			renamed_database_check();
 			/* Behind it: the claim reads only what is applied here, and must not be what settles the snapshot. */
 			if (changes)
 				idempotency_claim();

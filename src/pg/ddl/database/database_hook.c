@@ -19,6 +19,7 @@
 #include "ddl/role/role_relay.h"
 #include "ddl/role/roles.h"
 
+#include "capture/value_names.h"
 #include "hooks.h"
 #include "state/applier/give_way.h"
 #include "state/member/cluster_version.h"
@@ -319,6 +320,9 @@ static bool handle_rename(RenameStmt *stmt, ProcessUtilityContext context)
 		database_make_room(stmt->newname);
 	else
 		check_rename(stmt, database);
+	/* For a session of a node-local database, the relay worker takes this key. */
+	if (!apply_active && databases_current_is_replicated())
+		value_names_end_name(DatabaseRelationId, stmt->subname);
 	database_rename(database, stmt->newname);
 	InvokeObjectPostAlterHook(DatabaseRelationId, database, 0);
 	return true;

@@ -299,6 +299,13 @@ static void push_savepoint_mark(RoleRelay *f)
 	f->keep = f->n_marks;
 }
 
+static const char *renamed_database(Node *stmt)
+{
+	return IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_DATABASE
+			   ? ((RenameStmt *) stmt)->subname
+			   : "";
+}
+
 void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *arg), void *arg)
 {
 	bool nested = GetCurrentTransactionNestLevel() > 1;
@@ -334,6 +341,7 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 	protocol_put_string(&request, names.made != NULL ? names.made : "");
 	put_names(&request, names.lost);
 	protocol_put_string(&request, ddl_roles_read(relay->roles_query));
+	protocol_put_string(&request, renamed_database(stmt));
 	appendBinaryStringInfo(&request, record.data, record.len);
 	relay->n_marks = relay->keep;
 	if (nested)

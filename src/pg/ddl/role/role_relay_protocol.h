@@ -15,8 +15,9 @@
 typedef enum RelayMessage
 {
 	/* Requests. "Levels" is the number of the worker's subtransactions that survive. */
-	RELAY_RESERVE = 'b',   /* a hash and a mode for each key; the reply has ddl_roles_query() */
-	RELAY_RECORD = 'r',	   /* levels, nested, needed, made and lost roles, all roles, record */
+	RELAY_RESERVE = 'b', /* a hash and a mode for each key; the reply has ddl_roles_query() */
+	RELAY_RECORD =
+		'r', /* levels, nested, needed, made and lost roles, all roles, renamed database, record */
 	RELAY_COMMIT = 'c',	   /* levels */
 	RELAY_EXECUTE = 'x',   /* needed roles, record; the worker runs it and commits */
 	RELAY_COMMITTED = 'k', /* only after RELAY_YOUR_TURN */

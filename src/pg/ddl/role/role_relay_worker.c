@@ -14,6 +14,7 @@
 
 #include "capture/value_names.h"
 #include "capture/writeset.h"
+#include "state/commit/schema_version.h"
 #include "state/member/cluster_version.h"
 #include "state/worker/worker_session.h"
 #include "util/commit_action.h"
@@ -22,6 +23,7 @@
 
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_database.h"
 #include "libpq/pqformat.h"
 #include "libpq/pqmq.h"
 #include "mb/pg_wchar.h"
@@ -132,6 +134,7 @@ static void handle_record(StringInfo request)
 {
 	RoleNames names;
 	const char *all_roles;
+	const char *renamed_database;
 	ListCell *cell;
 
 	if (pq_getmsgbyte(request) != 0)
@@ -142,6 +145,7 @@ static void handle_record(StringInfo request)
 		names.made = NULL;
 	names.lost = read_names(request);
 	all_roles = pq_getmsgrawstring(request);
+	renamed_database = pq_getmsgrawstring(request);
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_before_utility();
@@ -149,6 +153,11 @@ static void handle_record(StringInfo request)
 	ddl_add_schema_keys(NULL);
 	foreach (cell, names.lost)
 		value_names_end_name(AuthIdRelationId, strVal(lfirst(cell)));
+	if (renamed_database[0] != '\0')
+	{
+		value_names_end_name(DatabaseRelationId, renamed_database);
+		schema_version_will_change();
+	}
 	writeset_utility(request->data + request->cursor, request->len - request->cursor);
 	if (all_roles[0] != '\0')
 		ddl_roles_note_names(&names, all_roles);
