@@ -31,6 +31,7 @@ typedef enum CallCommand
 	CALL_SETTINGS = 5,
 	CALL_COPY_SIZE = 6,
 	CALL_GROUP_SIZES = 7,
+	CALL_SNAPSHOT_USER = 8,
 	CALL_COMMANDS
 } CallCommand;
 

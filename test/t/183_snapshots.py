@@ -116,6 +116,30 @@ def make_family(c):
 
 
 @test
+def an_index_build_waits_for_a_snapshot_as_for_a_lock(c):
+    make(c, "CREATE TABLE built (x int)", "SELECT nodedb.place_table('built', 2)",
+         "CREATE DATABASE elsewhere")
+    c.execute(1, "CREATE TABLE t ()", database="elsewhere")
+    waits = "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1"
+    create = "CREATE INDEX CONCURRENTLY ON built (x)"
+    with c.connect(1, database="elsewhere") as bystander:
+        bystander.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t")
+        for command in (create, "REINDEX TABLE CONCURRENTLY built"):
+            with Session(c, 2) as builder, Session(c, 1, "SET deadlock_timeout = 10") as reader:
+                reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE unrelated")
+                builder.start(command)
+                poll("the build to wait", lambda: c.execute(2, waits, reader.pid), 30)
+                outcome = reader.start("TRUNCATE built").end()
+                reader.execute("ROLLBACK")
+                # A builder that is the victim starts again, so its client sees no error.
+                assert (outcome, builder.end()) in [
+                    ("40P01", "ok"), ("ok", "ok" if command == create else "40P01")], outcome
+    with begin_snapshot(c), Session(c, 2, "SET lock_timeout = 500") as builder:
+        equal(builder.start(create).end(), "55P03")
+    make(c, "DROP TABLE built", "DROP DATABASE elsewhere")
+
+
+@test
 def a_parent_is_deleted_after_its_children_in_their_log(c):
     """Otherwise a snapshot could contain the parent's deletion without the child's."""
     make_family(c)

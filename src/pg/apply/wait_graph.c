@@ -17,6 +17,7 @@
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
+#include "state/replica/cluster_snapshot_internal.h"
 #include "state/worker/database_workers.h"
 #include "parallel.h"
 #include "scale/remote/link_port.h"
@@ -383,6 +384,21 @@ static bool serves_an_upgrade(const Collection *c, uint32 pid)
 	return false;
 }
 
+/* A concurrent index build waits for the users of older cluster snapshots (session/materialize.c). */
+static void add_edge_to_snapshot_user(PGPROC *proc, const LockWait *wait)
+{
+	SnapshotUser user;
+
+	SpinLockAcquire(&cluster_snapshot_table->lock);
+	user = cluster_snapshot_users[Max(0, pg_backend(proc))];
+	SpinLockRelease(&cluster_snapshot_table->lock);
+	if (user.wait_id == wait->id && user.blocker_pid != 0)
+		add_edge((LockEdge){.waiter_node = nodedb_shared->self,
+							.waiter_pid = wait->pid,
+							.blocker_node = user.blocker_node,
+							.blocker_pid = user.blocker_pid});
+}
+
 static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 {
 	const LockInstanceData *lock;
@@ -412,6 +428,7 @@ static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 						.blocker_node = nodedb_shared->self,
 						.blocker_pid = wait.pid,
 						.flags = LOCKS_EDGE_BRANCH});
+	add_edge_to_snapshot_user(proc, &wait);
 	wait.age_ms = (uint32) age_ms(&wait, now);
 	lock_shared->waits[lock_shared->wait_count++] = wait;
 }

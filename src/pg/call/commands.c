@@ -8,6 +8,7 @@
 #include "state/commit/sequence_holder.h"
 #include "state/member/copy_size.h"
 #include "state/replica/analyze_requests.h"
+#include "state/replica/cluster_snapshot_internal.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/database_builders.h"
 
@@ -20,4 +21,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_SETTINGS] = {SERVED_BY_WORKER, settings_serve},
 	[CALL_COPY_SIZE] = {SERVED_BY_WORKER, copy_size_serve},
 	[CALL_GROUP_SIZES] = {SERVED_BY_RAFT_WORKER, NULL}, /* needs the driver: raft_worker/calls.c */
+	[CALL_SNAPSHOT_USER] = {SERVED_BY_RAFT_WORKER, cluster_snapshot_serve_user},
 };

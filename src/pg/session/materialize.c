@@ -13,6 +13,10 @@
 #include "state/replica/cluster_snapshot_internal.h"
 
 #include "local_writers.h"
+#include "locks/waiting.h"
+#include "state/member/cluster_version.h"
+#include "state/member/databases.h"
+#include "state/member/mailbox.h"
 #include "state/replica/replicas.h"
 #include "read_internal.h"
 #include "shmem.h"
@@ -28,6 +32,7 @@
 #include "utils/snapmgr.h"
 
 #define POLL_MS 100
+#define ASK_MS 1000
 #define RUNNING_XIDS_MAX 1024 /* visibility checks search the list linearly */
 
 /* The transactions that count as running. */
@@ -379,12 +384,93 @@ void cluster_snapshot_raise(MaterializeResult result, NdGroupId group)
 					errhint("Retry the transaction.")));
 }
 
+/* ---- concurrent index builds ---- */
+
+/* A node on which a process of this database may keep an older snapshot. */
+typedef struct Asker
+{
+	NdNodeId node;
+	uint64 number; /* of its newest snapshot when it first answered */
+	uint32 pid;	   /* 0: it has not answered */
+} Asker;
+
+static uint32 list_askers(Asker *askers)
+{
+	uint32 count = 0;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (!nodedb_shared->members[i].witness)
+			askers[count++] = (Asker){nodedb_shared->members[i].node, PG_UINT64_MAX};
+	LWLockRelease(nodedb_shared->status_lock);
+	return count;
+}
+
+static bool may_have_user(Asker *asker)
+{
+	NodeCall call = {.command = CALL_SNAPSHOT_USER,
+					 .node = asker->node,
+					 .timeout_ms = ASK_MS,
+					 .needs_connection = true};
+	NdBuf *request = mailbox_begin();
+	NdReader reply;
+
+	nd_buf_u32(request, databases_current_id());
+	nd_buf_u64(request, asker->number);
+	asker->pid = 0;
+	if (!cluster_runs_0_7() || mailbox_call(call, false, &reply) != NULL ||
+		nd_reader_left(&reply) < sizeof(uint32) + sizeof(uint64))
+		return true;
+	asker->pid = nd_read_u32(&reply);
+	asker->number = nd_read_u64(&reply);
+	return asker->pid != 0;
+}
+
+/* As in PostgreSQL, each blocker is a wait of its own. apply/wait_graph.c reports the edge. */
+static void begin_wait_for(const Asker *blocker)
+{
+	SnapshotUser *user = &cluster_snapshot_users[pg_backend(MyProc)];
+	const LockSlot *slot = &lock_slots[pg_backend(MyProc)];
+	LockSpec index = locks_is_table_mode(slot->last_row.mode) ? slot->last_row : (LockSpec){0};
+
+	lock_waiting_end();
+	lock_waiting_begin((LockWait){.kind = LOCK_WAIT_TABLE,
+								  .mode = KEY_REL_SHARE_UPDATE_EXCLUSIVE,
+								  .table = index.table,
+								  .key = index.key});
+	SpinLockAcquire(&cluster_snapshot_table->lock);
+	user->wait_id = slot->wait.id;
+	user->blocker_node = blocker->node;
+	user->blocker_pid = blocker->pid;
+	SpinLockRelease(&cluster_snapshot_table->lock);
+}
+
+/* A hold names no process or database, so this asks the nodes. The holds of a silent one expire. */
 void cluster_snapshot_wait_for_older(void)
 {
 	SnapshotHolder newest = {.hold = snapshot_history_newest_hold()};
+	Asker askers[lengthof(nodedb_shared->members)];
+	uint32 count = list_askers(askers);
+	Asker awaited = {0};
 
 	while (snapshot_history_is_held(&newest))
 	{
+		const Asker *blocker = askers;
+		uint32 left = 0;
+
+		for (uint32 i = 0; i < count; i++)
+			if (may_have_user(&askers[i]))
+				askers[left++] = askers[i];
+		count = left;
+		if (count == 0)
+			break;
+		while (blocker->pid == 0 && blocker < &askers[count - 1])
+			blocker++;
+		if (blocker->node != awaited.node || blocker->pid != awaited.pid)
+			begin_wait_for(blocker);
+		awaited = *blocker;
+		(void) lock_waiting_check();
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
+	lock_waiting_end();
 }

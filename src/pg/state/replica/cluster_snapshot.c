@@ -7,6 +7,7 @@
 #include "cluster_snapshot_internal.h"
 
 #include "routes.h"
+#include "state/member/databases.h"
 #include "state/member/serving.h"
 #include "shmem.h"
 #include "util/latch_sleep.h"
@@ -22,8 +23,11 @@
 
 SnapshotTable *cluster_snapshot_table;
 NodeSnapshot *cluster_snapshot_results;
+SnapshotUser *cluster_snapshot_users;
 
 static dlist_head kept = DLIST_STATIC_INIT(kept);
+static SnapshotUser *own_user;
+static Oid own_database;
 
 static int place_count(void)
 {
@@ -37,7 +41,7 @@ static Size table_size(void)
 
 Size cluster_snapshot_shmem_size(void)
 {
-	return table_size() + sizeof(NodeSnapshot) * place_count();
+	return table_size() + sizeof(NodeSnapshot) * place_count() + sizeof(SnapshotUser) * MaxBackends;
 }
 
 void cluster_snapshot_shmem_init(void *at, bool found)
@@ -46,8 +50,10 @@ void cluster_snapshot_shmem_init(void *at, bool found)
 
 	cluster_snapshot_table = table;
 	cluster_snapshot_results = (NodeSnapshot *) ((char *) at + table_size());
+	cluster_snapshot_users = (SnapshotUser *) (cluster_snapshot_results + place_count());
 	if (found)
 		return;
+	memset(cluster_snapshot_users, 0, sizeof(SnapshotUser) * MaxBackends);
 	memset(table, 0, table_size());
 	pg_atomic_init_u32(&table->changed, 0);
 	SpinLockInit(&table->lock);
@@ -58,6 +64,47 @@ void cluster_snapshot_shmem_init(void *at, bool found)
 
 /* ---- references ---- */
 
+/* The caller holds the table's lock. */
+static void publish_user(void)
+{
+	dlist_iter iter;
+
+	own_user->oldest = 0;
+	own_user->database = own_database;
+	own_user->pid = MyProcPid;
+	dlist_foreach (iter, &kept)
+	{
+		int place = dlist_container(ClusterSnapshot, link, iter.cur)->place;
+		uint64 number = place >= 0 ? cluster_snapshot_table->places[place].number : 0;
+
+		if (number != 0 && (own_user->oldest == 0 || number < own_user->oldest))
+			own_user->oldest = number;
+	}
+}
+
+CallStatus cluster_snapshot_serve_user(CallRequest *call, NdBuf *reply)
+{
+	Oid database = nd_read_u32(&call->body);
+	uint64 number = nd_read_u64(&call->body);
+	int pid = 0;
+
+	if (call->body.failed)
+		return CALL_UNSUPPORTED;
+	SpinLockAcquire(&cluster_snapshot_table->lock);
+	number = Min(number, cluster_snapshot_table->last_number);
+	for (int i = 0; pid == 0 && i < MaxBackends; i++)
+	{
+		const SnapshotUser *user = &cluster_snapshot_users[i];
+
+		if (user->oldest != 0 && user->oldest <= number && user->database == database)
+			pid = user->pid;
+	}
+	SpinLockRelease(&cluster_snapshot_table->lock);
+	nd_buf_u32(reply, (uint32) pid);
+	nd_buf_u64(reply, number);
+	return CALL_OK;
+}
+
 static void drop_reference(ClusterSnapshot *snapshot)
 {
 	SnapshotTable *table = cluster_snapshot_table;
@@ -66,8 +113,9 @@ static void drop_reference(ClusterSnapshot *snapshot)
 		return;
 	SpinLockAcquire(&table->lock);
 	table->places[snapshot->place].references--;
-	SpinLockRelease(&table->lock);
 	snapshot->place = -1;
+	publish_user();
+	SpinLockRelease(&table->lock);
 	pg_atomic_write_u32(&table->changed, 1); /* the next tick is early enough */
 }
 
@@ -95,6 +143,8 @@ static ClusterSnapshot *new_snapshot(void)
 	if (!registered)
 		MemoryContextRegisterResetCallback(TopTransactionContext, &callback);
 	registered = true;
+	own_user = &cluster_snapshot_users[pg_backend(MyProc)];
+	own_database = databases_current_id();
 	snapshot->place = -1;
 	dlist_push_head(&kept, &snapshot->link);
 	return snapshot;
@@ -125,6 +175,7 @@ static void join_next_round(ClusterSnapshot *snapshot, const SnapshotGroups *gro
 		SnapshotPlace *place = &table->places[snapshot->place];
 
 		place->references++;
+		publish_user();
 		for (size_t i = 0; i < sizeof(groups->bits); i++)
 			place->groups.bits[i] |= groups->bits[i];
 	}
@@ -253,6 +304,7 @@ ClusterSnapshot *cluster_snapshot_import(uint64 number)
 		{
 			place->references++;
 			snapshot->place = i;
+			publish_user();
 		}
 	}
 	SpinLockRelease(&table->lock);

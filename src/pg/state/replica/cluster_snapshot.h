@@ -114,7 +114,7 @@ extern MaterializeResult cluster_snapshot_materialize(ClusterSnapshot *snapshot,
 pg_noreturn extern void cluster_snapshot_raise(MaterializeResult result, NdGroupId group);
 
 /*
- * Wait until no cluster snapshot that is open now can be materialized on this node any more. A
+ * Wait until no cluster snapshot that is open now can be materialized in this database any more. A
  * concurrent index build calls this before it waits for older snapshots, because its index lacks
  * the rows that only they can see.
  */

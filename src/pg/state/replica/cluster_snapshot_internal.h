@@ -11,6 +11,7 @@
 
 #include "cluster_snapshot.h"
 
+#include "node/calls.h"
 #include "node/snapshots.h"
 
 #include "lib/ilist.h"
@@ -52,6 +53,28 @@ typedef struct SnapshotTable
 extern SnapshotTable *cluster_snapshot_table;
 /* One for each place. The raft worker writes it before the place is OPEN. */
 extern NodeSnapshot *cluster_snapshot_results;
+
+/* One for each backend, which writes it under the table's lock. */
+typedef struct SnapshotUser
+{
+	uint64 oldest; /* the lowest number among the places that it references, or 0 */
+	Oid database;  /* the database ID */
+	int pid;
+
+	/* While its wait has this ID, its index build waits for this other user. */
+	uint64 wait_id;
+	NdNodeId blocker_node;
+	uint32 blocker_pid;
+} SnapshotUser;
+
+extern SnapshotUser *cluster_snapshot_users;
+
+/*
+ * The handler of CALL_SNAPSHOT_USER. The request has a u32 database ID and a u64 snapshot number. The
+ * reply has the u32 PID of a process of that database that keeps a snapshot up to that number, or 0.
+ * The u64 number follows, lowered to that of this node's newest snapshot.
+ */
+extern CallStatus cluster_snapshot_serve_user(CallRequest *call, NdBuf *reply);
 
 struct ClusterSnapshot
 {
