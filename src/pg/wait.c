@@ -8,6 +8,7 @@
 #include "state/member/adoption_state.h"
 #include "state/member/damage.h"
 #include "state/member/membership.h"
+#include "state/replica/replicas.h"
 #include "placement.h"
 
 #include "catalog/pg_type_d.h"
@@ -127,9 +128,10 @@ wait_reached(NdGroupId group, uint64 index, int timeout_ms)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), timeout_ms);
 	long		left = timeout_ms;
+	bool		was_remote = replicas_group_is_remote(group);
 
 	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
-	while (nodedb_watermark(group) < index && left > 0)
+	while (nodedb_watermark(group) < index && left > 0 && (was_remote || !replicas_group_is_remote(group)))
 	{
 		check_applying();
 		(void) ConditionVariableTimedSleep(&nodedb_shared->applied_cv, Min(left, 1000), PG_WAIT_EXTENSION);
@@ -154,7 +156,15 @@ wait_watermark_briefly(NdGroupId group, uint64 index, int timeout_ms)
 void
 wait_watermark(NdGroupId group, uint64 index, int timeout_ms)
 {
-	if (!wait_watermark_briefly(group, index, timeout_ms))
+	if (wait_watermark_briefly(group, index, timeout_ms))
+		return;
+	if (replicas_group_is_remote(group))
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access because the rows of group %u have moved", group),
+				 errdetail("The replica was removed while the statement was waiting for it."),
+				 errhint("Retry the transaction.")));
+	else
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
 				 errmsg("this node has not caught up with the cluster within %d ms", timeout_ms),

@@ -140,6 +140,17 @@ def an_index_build_waits_for_a_snapshot_as_for_a_lock(c):
 
 
 @test
+def a_wait_ends_when_the_replica_leaves(c):
+    waiting = "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Extension'"
+    with Session(c, 2) as waiter:
+        waiter.start("SELECT nodedb.wait_applied(2, 1000000000, 300000)")
+        poll("the wait", lambda: c.execute(2, waiting, waiter.pid))
+        replicas.place(c, 2, [3])
+        equal(waiter.end(30), "40001")
+    replicas.place(c, 2, [2])
+
+
+@test
 def a_parent_is_deleted_after_its_children_in_their_log(c):
     """Otherwise a snapshot could contain the parent's deletion without the child's."""
     make_family(c)

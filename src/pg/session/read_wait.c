@@ -327,7 +327,7 @@ add_token(const ReadGroups *groups, uint32 n)
 		read_index_ask(&nobody_waits, n, groups->all, groups->some);
 }
 
-/* False when we are in the way. */
+/* False when we are in the way. The wait also ends if the replica leaves this node, which the caller or read_view_check() notices. */
 static bool
 wait_applied(NdGroupId group, TimestampTz end)
 {
@@ -335,7 +335,7 @@ wait_applied(NdGroupId group, TimestampTz end)
 		return true;
 	slow_commits_read(READ_APPLIED);
 	ConditionVariablePrepareToSleep(&nodedb_shared->applied_cv);
-	while (nodedb_watermark(group) < target[group])
+	while (nodedb_watermark(group) < target[group] && !replicas_group_is_remote(group))
 	{
 		long		left = ms_left(end);
 
@@ -381,6 +381,7 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 {
 	TimestampTz end = begin_wait(nodedb_read_consistency == READ_BOUNDED ? nodedb_staleness_wait : nodedb_commit_timeout);
 	uint32		n;
+	uint64		moves;
 
 	session_check_doomed();
 	/* Without groups there would be nothing to wait for. */
@@ -392,6 +393,7 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 		const ReadGroups *groups = &local;
 
 		n = read_groups();
+		moves = replicas_change_count();
 		local = local_groups(wanted, n);
 		if (nodedb_read_consistency < READ_BOUNDED || (!local.all && local.some == NULL))
 			memset(target, 0, sizeof(uint64) * n);
@@ -406,7 +408,7 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 					read_raise_in_the_way();
 				return READ_IN_THE_WAY;
 			}
-	} while (wanted->all && read_groups() > n);
+	} while ((wanted->all && read_groups() > n) || replicas_change_count() != moves);
 	return beyond_seen(target) ? READ_RENEW : READ_SEEN;
 }
 
@@ -472,6 +474,8 @@ read_wait_asked(NdGroupId group, const ReadIndexRequest *asked)
 {
 	if (!wait_applied(group, confirm_one(group, asked)))
 		read_raise_in_the_way();
+	if (nodedb_watermark(group) < target[group])
+		read_view_raise_moved(group);
 }
 
 void
@@ -483,13 +487,13 @@ read_confirm_groups(const ReadGroups *groups)
 void
 read_know(NdGroupId group)
 {
+	if (!replicas_group_is_remote(group) && !wait_applied(group, confirm_one(group, NULL)))
+		read_raise_in_the_way();
 	if (replicas_group_is_remote(group))
 	{
 		read_order_note_lock();	/* so that no earlier round counts */
 		read_remote_wait(group, (ReadDemand) {.level = READ_STRONG});
 	}
-	else if (!wait_applied(group, confirm_one(group, NULL)))
-		read_raise_in_the_way();
 }
 
 void
