@@ -63,10 +63,12 @@ LISTINGS = (
     "SELECT relname FROM pg_stat_user_tables WHERE schemaname = current_schema()",
     f"WITH c AS (SELECT * FROM pg_class WHERE relnamespace = {HERE} AND relkind = 'r')"
     " SELECT (SELECT array_agg(relname ORDER BY relname) FROM c)",
-    f"WITH c AS (TABLE pg_class) SELECT relname FROM c WHERE relnamespace = {HERE} AND relkind = 'r'",
+    "WITH c AS (TABLE pg_class) SELECT relname FROM c"
+    f" WHERE relnamespace = {HERE} AND relkind = 'r'",
     f"SELECT * FROM (SELECT relname, relkind::text FROM pg_class WHERE relnamespace = {HERE}) c"
     " WHERE relkind = 'r'",
-    f"SELECT to_json(c) ->> 'relname' FROM pg_class c WHERE relnamespace = {HERE} AND relkind = 'r'",
+    "SELECT to_json(c) ->> 'relname' FROM pg_class c"
+    f" WHERE relnamespace = {HERE} AND relkind = 'r'",
     "SELECT relname, amname FROM pg_class JOIN pg_am a ON a.oid = relam"
     f" WHERE relnamespace = {HERE} AND relkind = 'i'",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
@@ -872,7 +874,8 @@ def a_command_on_a_shard_needs_no_new_snapshot(c):
     with schema(c, "rebuilt", SHOP) as p, c.connect(1) as holder:
         p.shard("item")
         for level, options in (("serializable", ""), ("serializable", "(VERBOSE)"),
-                               ("repeatable read", "(VERBOSE)"), ("serializable", "(CONCURRENTLY)")):
+                               ("repeatable read", "(VERBOSE)"),
+                               ("serializable", "(CONCURRENTLY)")):
             p.sharded.execute(f"SET default_transaction_isolation = '{level}'")
             holder.execute("BEGIN; LOCK rebuilt.item_1 IN ROW EXCLUSIVE MODE")
             p.sharded.send(f"REINDEX {options} TABLE item_1")
