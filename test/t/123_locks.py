@@ -306,6 +306,20 @@ def a_writer_passes_the_share_request_that_waits_for_it(c):
 
 
 @test
+def a_writer_passes_several_share_requests(c):
+    make_counters(c, "popular")
+    share = "LOCK popular IN SHARE MODE; COMMIT"
+    with Sessions(c) as s:
+        writer = s.on(2, "BEGIN; INSERT INTO popular VALUES (9)")
+        first, second, last = s.on(3, "BEGIN"), s.on(1, "BEGIN"), s.on(1)
+        first.wait_for(writer, share)
+        second.wait_for(writer, share)
+        last.wait_for(first, "UPDATE popular SET n = 1")
+        writer.run(share)
+        equal([one.outcome() for one in (first, second, last)], ["ok"] * 3)
+
+
+@test
 def a_migration_passes_the_maintenance_that_waits_for_it(c):
     make_counters(c, "migrated")
     for waiting, second in (("VACUUM migrated", "COMMENT ON TABLE migrated IS 'done'"),
@@ -325,7 +339,7 @@ def a_share_request_in_a_cycle_passes_the_waiters(c):
                                                     "LOCK shared IN EXCLUSIVE MODE")):
         with Sessions(c) as s:
             first = s.on(1, "BEGIN; LOCK shared IN SHARE MODE")
-            second, queued = s.on(2, "BEGIN; LOCK taken"), s.on(node, "BEGIN")
+            queued, second = s.on(node, "BEGIN"), s.on(2, "BEGIN; LOCK taken")
             queued.wait_for(first, waiting + "; COMMIT")
             first.wait_for(second, "SELECT FROM taken; COMMIT")
             second.run("LOCK shared IN SHARE MODE; COMMIT")

@@ -1,8 +1,9 @@
 /*
  * deadlock.c: finds cycles in the graph of waits, and decides how each is broken.
  *
- * An edge is soft if it would not exist on one server: a coarse lock causes it, or a table lock
- * that its owner has not got on all nodes yet. A cycle with a soft edge is broken without an error.
+ * An edge is soft if it would not exist on one server: a coarse lock or the order of a queue causes
+ * it, or a table lock that its owner has not got on all nodes yet.
+ * A cycle with a soft edge is broken without an error.
  *
  * For other cycles the victim is the one that PostgreSQL would choose. There every waiter checks
  * once, when its deadlock_timeout expires, and the first one that finds a cycle fails. A wait with
@@ -376,13 +377,8 @@ static void choose_victims(Locks *locks, Search *s)
 	}
 }
 
-static void break_soft_cycles(Locks *locks, Search *s)
+static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 {
-	/* A hard cycle whose victim is not due yet would survive a pass or a restart. */
-	for (uint32_t i = 0; i < s->graph->wait_count; i++)
-		s->vertices[i].tried = !s->vertices[i].removed && has_path(s, i, i, ARCS_HARD, 0);
-	for (uint32_t i = 0; i < s->graph->wait_count; i++)
-		s->vertices[i].removed |= s->vertices[i].tried;
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
 	{
 		const Vertex *vertex = &s->vertices[i];
@@ -392,14 +388,25 @@ static void break_soft_cycles(Locks *locks, Search *s)
 			const Arc *arc = &s->arcs[a];
 			uint32_t yields = arc->kind == ARC_COARSE ? i : arc->to;
 
-			if (!is_usable(s, arc, ARC_COARSE | ARC_PENDING) ||
-				!has_path(s, arc->to, i, ARCS_ALL, 0))
+			if (!is_usable(s, arc, kind) || !has_path(s, arc->to, i, ARCS_ALL, 0))
 				continue;
 			s->vertices[yields].removed = true;
 			locks__send_verdict(locks, &s->graph->waits[yields],
 								arc->kind == ARC_COARSE ? LOCKS_PASS : LOCKS_RESTART);
 		}
 	}
+}
+
+static void break_soft_cycles(Locks *locks, Search *s)
+{
+	/* A hard cycle whose victim is not due yet would survive a pass or a restart. */
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		s->vertices[i].tried = !s->vertices[i].removed && has_path(s, i, i, ARCS_HARD, 0);
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		s->vertices[i].removed |= s->vertices[i].tried;
+	/* A request that restarts would queue behind the same waiter again, so passing comes first. */
+	break_cycles_at(locks, s, ARC_COARSE);
+	break_cycles_at(locks, s, ARC_PENDING);
 }
 
 void locks__deadlocks_resolve(Locks *locks, const LockGraph *before, const LockGraph *now)

@@ -192,9 +192,38 @@ static bool try_lock(const HeldVisit *visit, LOCKMODE mode)
 	return got;
 }
 
+/*
+ * A schema change can go ahead without this node's lock, for example while the node stalls. There is
+ * then nothing to lend to its bulk applier, which must not wait for a pin.
+ */
+static bool would_block_bulk_applier(const HeldVisit *visit)
+{
+	return lending_is_awaited(&visit->tag, RowExclusiveLock) &&
+		   table_locks_local_mode(visit->tag.locktag_field2) <= RowExclusiveLock;
+}
+
+/* Two SHARE requests do not conflict, so the pin for one must not block the other. */
+static bool would_block_ready_owner(const HeldVisit *visit)
+{
+	SharedVisit other;
+
+	if (visit->mode != ShareLock)
+		return false;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (held[i].finished && held[i].mode == ShareLock && read_visit(i, &other) &&
+			other.state == VISIT_COMPLETE && other.relid == visit->tag.locktag_field2)
+			return true;
+	return false;
+}
+
+static bool may_pin(const HeldVisit *visit)
+{
+	return !would_block_bulk_applier(visit) && !would_block_ready_owner(visit);
+}
+
 static bool try_pin(HeldVisit *visit)
 {
-	if (!visit->pinned && visit->mode >= ShareLock)
+	if (!visit->pinned && visit->mode >= ShareLock && may_pin(visit))
 		visit->pinned = try_lock(visit, RowExclusiveLock);
 	return visit->pinned;
 }
@@ -258,16 +287,6 @@ static bool try_to_pass_queue(HeldVisit *visit)
 		   ((is_pinned && wait_briefly(visit, BLOCKED_MS)) || try_with_guard(visit));
 }
 
-/*
- * A schema change can go ahead without this node's lock, for example while the node stalls. There is
- * then nothing to lend to its bulk applier, which must not wait for a pin.
- */
-static bool would_block_bulk_applier(const HeldVisit *visit)
-{
-	return lending_is_awaited(&visit->tag, RowExclusiveLock) &&
-		   table_locks_local_mode(visit->tag.locktag_field2) <= RowExclusiveLock;
-}
-
 /* ---- one visit ---- */
 
 static void set_progress(uint32 i, LockVisitProgress progress)
@@ -312,15 +331,15 @@ static void serve_other_node(uint32 i, const SharedVisit *shared)
 	/* It may be replaying the owner's own rows, which must not make NOWAIT fail. */
 	bool yields = bulk_yield_table(&visit->tag, visit->mode);
 
-	if (shared->progress == VISIT_REFUSED || !OidIsValid(visit->tag.locktag_field2))
-		visit->finished = true;
-	else if (try_lock(visit, visit->mode))
-		visit->locked = true;
-	else if (would_block_bulk_applier(visit))
+	if (visit->pinned && !may_pin(visit))
 	{
 		stop_queue_worker(visit);
 		release_pin(visit);
 	}
+	if (shared->progress == VISIT_REFUSED || !OidIsValid(visit->tag.locktag_field2))
+		visit->finished = true;
+	else if (try_lock(visit, visit->mode))
+		visit->locked = true;
 	else if (yields)
 		return;
 	else if (visit_branches_alone_hold(visit->id, &visit->tag, visit->mode))
@@ -355,9 +374,9 @@ static void serve_own_node(uint32 i, const SharedVisit *shared)
 		visit->finished = true;
 		notify_owner(shared, true, false);
 	}
-	else if (would_block_bulk_applier(visit))
+	else if (visit->pinned && !may_pin(visit))
 	{
-		notify_owner(shared, false, visit->pinned);
+		notify_owner(shared, false, true);
 		release_pin(visit);
 	}
 	else if (!nowait && !visit->pinned && OidIsValid(visit->tag.locktag_field2) && try_pin(visit))

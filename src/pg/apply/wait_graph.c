@@ -219,15 +219,21 @@ static bool visit_blocks(const SharedVisit *visit, const LockInstanceData *waite
 		   DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), waiter->waitLockMode);
 }
 
-/*
- * SHARE requests do not conflict, but the applier's pin for one of them blocks the other. That lasts
- * forever if the first one waits for the second one's earlier lock.
- */
-static bool pin_blocks(const SharedVisit *visit, const LockInstanceData *waiter)
+static const LockInstanceData *awaited_lock(const Collection *c, int pid)
 {
-	return visit->state == VISIT_ACTIVE && visit->progress == VISIT_WAITING &&
-		   waiter->waitLockMode == ShareLock &&
-		   wait_graph_holds_conflicting(waiter, lock_shared_table_mode(visit->spec.mode));
+	for (int i = 0; i < c->data->nelements; i++)
+		if (c->data->locks[i].pid == pid && c->data->locks[i].waitLockMode != NoLock)
+			return &c->data->locks[i];
+	return NULL;
+}
+
+static bool owner_is_behind(const Collection *c, const SharedVisit *visit,
+							const LockInstanceData *waiter)
+{
+	const LockInstanceData *lock = awaited_lock(c, (int) locks_owner_pid(visit->id.owner));
+
+	return visit->id.node == nodedb_shared->self && lock != NULL && is_on_table(lock, visit) &&
+		   lock->holdMask == 0 && lock->waitStart > waiter->waitStart;
 }
 
 /* Returns the table's hash if some visit has it, and otherwise 0. */
@@ -242,7 +248,7 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 		if (!is_on_table(waiter, visit))
 			continue;
 		table = visit->spec.table;
-		if (visit_blocks(visit, waiter) || pin_blocks(visit, waiter))
+		if (visit_blocks(visit, waiter) && !owner_is_behind(c, visit, waiter))
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = visit->id.node,
@@ -279,9 +285,26 @@ static bool passes_queue(const Collection *c, const LockInstanceData *waiter)
 	return false;
 }
 
+/* Passing the queue ends a cycle only for a waiter that no holder blocks, not even the applier. */
+static uint8 flags_of_queue_edges(const Collection *c, const LockInstanceData *waiter)
+{
+	for (int i = 0; i < c->data->nelements; i++)
+	{
+		const LockInstanceData *other = &c->data->locks[i];
+
+		if (other->leaderPid != waiter->leaderPid &&
+			memcmp(&other->locktag, &waiter->locktag, sizeof(LOCKTAG)) == 0 &&
+			wait_graph_holds_conflicting(other, waiter->waitLockMode))
+			return LOCKS_EDGE_ENDING;
+	}
+	return LOCKS_EDGE_COARSE;
+}
+
 /* PostgreSQL does not show the order of a queue. It is nearly always that of the start times. */
 static void add_edges_to_processes(const Collection *c, const LockInstanceData *waiter)
 {
+	uint8 queue_flags = flags_of_queue_edges(c, waiter);
+
 	for (int i = 0; i < c->data->nelements; i++)
 	{
 		const LockInstanceData *other = &c->data->locks[i];
@@ -302,16 +325,8 @@ static void add_edges_to_processes(const Collection *c, const LockInstanceData *
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = nodedb_shared->self,
 								.blocker_pid = (uint32) other->leaderPid,
-								.flags = holds ? LOCKS_EDGE_LOCAL : LOCKS_EDGE_COARSE});
+								.flags = holds ? LOCKS_EDGE_LOCAL : queue_flags});
 	}
-}
-
-static const LockInstanceData *awaited_lock(const Collection *c, int pid)
-{
-	for (int i = 0; i < c->data->nelements; i++)
-		if (c->data->locks[i].pid == pid && c->data->locks[i].waitLockMode != NoLock)
-			return &c->data->locks[i];
-	return NULL;
 }
 
 /* The owner of a table lock request waits for every holder here, at each stage of the request. */

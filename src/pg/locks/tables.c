@@ -278,7 +278,8 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 	for (int attempts = 1; !request.locked; attempts++)
 	{
 		(void) subtransaction_try(make_attempt, ends_only_attempt, &request);
-		if (!request.locked && wait == TABLE_LOCK_POLITE)
+		/* Several SHARE requests can block one waiter, so they must be absent at the same time. */
+		if (!request.locked && (wait == TABLE_LOCK_POLITE || (mode == ShareLock && attempts > 1)))
 		{
 			pause_politely(attempts);
 			request.answered = GetCurrentTimestamp();
