@@ -99,10 +99,10 @@
 #include "utils/varlena.h"
 
 #define SHARDS_MAX 1024
-#define SHARDS_A_GROUP 4 /* by default: groups that come later get some, too */
+#define SHARDS_A_GROUP 4		/* by default: groups that come later get some, too */
 #define SHARDS_DEFAULT_MIN 8
-#define PARTITIONING_LIMITS                                                                        \
-	"The table is now partitioned, so %s cannot be dropped or given another type. "                \
+#define PARTITIONING_LIMITS \
+	"The table is now partitioned, so %s cannot be dropped or given another type. " \
 	"See docs/differences.md, \"Sharded tables\"."
 
 PG_FUNCTION_INFO_V1(nodedb_create_distributed_table);
@@ -113,12 +113,13 @@ PG_FUNCTION_INFO_V1(nodedb_shard_array);
 
 /* ---- the shards that a table has ---- */
 
-Oid *ddl_shards_of(Oid relid, int *n, char **key_text)
+Oid *
+ddl_shards_of(Oid relid, int *n, char **key_text)
 {
-	Relation rel = table_open(relid, AccessShareLock);
+	Relation	rel = table_open(relid, AccessShareLock);
 	PartitionKey key;
 	PartitionDesc desc;
-	Oid *shards = NULL;
+	Oid		   *shards = NULL;
 
 	if (rel->rd_rel->relkind == RELKIND_PARTITIONED_TABLE)
 	{
@@ -141,102 +142,93 @@ Oid *ddl_shards_of(Oid relid, int *n, char **key_text)
 	return shards;
 }
 
-Oid *ddl_shards_required(Oid relid, int *n, char **key)
+Oid *
+ddl_shards_required(Oid relid, int *n, char **key)
 {
-	Oid *shards = ddl_shards_of(relid, n, key);
+	Oid		   *shards = ddl_shards_of(relid, n, key);
 
 	if (shards == NULL)
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
-						errmsg("table \"%s\" is not sharded", get_rel_name(relid)),
-						errdetail("A sharded table is partitioned by hash, and its partitions are "
-								  "replicated tables with the same modulus."),
-						errhint("See nodedb.shards and nodedb.create_distributed_table().")));
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("table \"%s\" is not sharded", get_rel_name(relid)),
+				 errdetail("A sharded table is partitioned by hash, and its partitions are replicated tables with the same modulus."),
+				 errhint("See nodedb.shards and nodedb.create_distributed_table().")));
 	return shards;
 }
 
 /* ---- what partitions cannot keep ---- */
 
-pg_noreturn static void refuse(Oid relid, const char *detail, const char *hint)
+pg_noreturn static void
+refuse(Oid relid, const char *detail, const char *hint)
 {
-	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("cannot shard table \"%s\"", get_rel_name(relid)),
-					errdetail_internal("%s", detail), hint == NULL ? 0 : errhint("%s", hint)));
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot shard table \"%s\"", get_rel_name(relid)),
+			 errdetail_internal("%s", detail),
+			 hint == NULL ? 0 : errhint("%s", hint)));
 }
 
-static void check_relation(const Sharding *p)
+static void
+check_relation(const Sharding *p)
 {
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(p->relid, &form))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
-						errmsg("relation with OID %u does not exist", p->relid)));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("relation with OID %u does not exist", p->relid)));
 	if (!object_ownercheck(RelationRelationId, p->relid, GetUserId()))
 		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, NameStr(form.relname));
-	if ((form.relkind != RELKIND_RELATION && form.relkind != RELKIND_PARTITIONED_TABLE) ||
-		ddl_relation_scope(p->relid) != DDL_CLUSTER)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_WRONG_OBJECT_TYPE),
-			 errmsg("\"%s\" is not a table that uses access method nodedb", NameStr(form.relname)),
-			 errhint("Create a new table with CREATE TABLE ... USING nodedb AS TABLE ...")));
-	if (form.relnamespace == nodedb_schema_oid() ||
-		OidIsValid(getExtensionOfObject(RelationRelationId, p->relid)))
+	if ((form.relkind != RELKIND_RELATION && form.relkind != RELKIND_PARTITIONED_TABLE) || ddl_relation_scope(p->relid) != DDL_CLUSTER)
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("\"%s\" is not a table that uses access method nodedb", NameStr(form.relname)),
+				 errhint("Create a new table with CREATE TABLE ... USING nodedb AS TABLE ...")));
+	if (form.relnamespace == nodedb_schema_oid() || OidIsValid(getExtensionOfObject(RelationRelationId, p->relid)))
 		refuse(p->relid, "The table belongs to an extension.", NULL);
 	if ((form.relispartition || partitioned_by_application(p->relid)) && !shard_tree_is_supported())
-		refuse(p->relid, "The table is partitioned or a partition.",
-			   "Update extension nodedb to version 0.7.");
+		refuse(p->relid, "The table is partitioned or a partition.", "Update extension nodedb to version 0.7.");
 	if (shard_tree_is_shard(p->relid))
-		refuse(p->relid, "The table is a shard.",
-			   "Call nodedb.change_shard_count() for its parent table.");
-	if (form.relkind == RELKIND_RELATION && !form.relispartition &&
-		(has_superclass(p->relid) || has_subclass(p->relid)))
-		refuse(p->relid, "The table has inheritance parents or children.",
-			   "Remove the inheritance first, because shards are partitions.");
+		refuse(p->relid, "The table is a shard.", "Call nodedb.change_shard_count() for its parent table.");
+	if (form.relkind == RELKIND_RELATION && !form.relispartition && (has_superclass(p->relid) || has_subclass(p->relid)))
+		refuse(p->relid, "The table has inheritance parents or children.", "Remove the inheritance first, because shards are partitions.");
 }
 
-static void check_column(const Sharding *p, const Dimension *d)
+static void
+check_column(const Sharding *p, const Dimension *d)
 {
-	HeapTuple tuple = SearchSysCache2(ATTNUM, ObjectIdGetDatum(p->relid), Int16GetDatum(d->column));
+	HeapTuple	tuple = SearchSysCache2(ATTNUM, ObjectIdGetDatum(p->relid), Int16GetDatum(d->column));
 	FormData_pg_attribute att = *(Form_pg_attribute) GETSTRUCT(tuple);
 
 	ReleaseSysCache(tuple);
 	if (att.attgenerated != '\0')
-		refuse(p->relid, psprintf("Column \"%s\" is a generated column.", NameStr(att.attname)),
-			   NULL);
+		refuse(p->relid, psprintf("Column \"%s\" is a generated column.", NameStr(att.attname)), NULL);
 	if (d->tiled)
 		return;
 	if (!OidIsValid(GetDefaultOpClass(att.atttypid, HASH_AM_OID)))
-		refuse(p->relid,
-			   psprintf("Type %s of column \"%s\" has no hash function.",
-						format_type_be(att.atttypid), NameStr(att.attname)),
-			   NULL);
+		refuse(p->relid, psprintf("Type %s of column \"%s\" has no hash function.", format_type_be(att.atttypid), NameStr(att.attname)), NULL);
 	if (value_holds_oids(getBaseType(att.atttypid)) && !OidIsValid(enum_key_class(att.atttypid)))
-		refuse(p->relid,
-			   psprintf("The hash of type %s, used by column \"%s\", differs from node to node.",
-						format_type_be(att.atttypid), NameStr(att.attname)),
+		refuse(p->relid, psprintf("The hash of type %s, used by column \"%s\", differs from node to node.", format_type_be(att.atttypid), NameStr(att.attname)),
 			   "Use a column of another type, such as text.");
 	if (OidIsValid(att.attcollation) && !get_collation_isdeterministic(att.attcollation))
-		refuse(
-			p->relid,
-			psprintf("The collation of column \"%s\" is not deterministic.", NameStr(att.attname)),
-			NULL);
+		refuse(p->relid, psprintf("The collation of column \"%s\" is not deterministic.", NameStr(att.attname)), NULL);
 }
 
-static void check_key(Sharding *p)
+static void
+check_key(Sharding *p)
 {
-	Relation rel = table_open(p->relid, AccessShareLock);
+	Relation	rel = table_open(p->relid, AccessShareLock);
 	const char *missing = dimensions_read(p->column, RelationGetDescr(rel), &p->key);
 
 	table_close(rel, NoLock);
 	if (missing != NULL)
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_COLUMN),
-						errmsg("column \"%s\" of table \"%s\" does not exist", missing,
-							   get_rel_name(p->relid))));
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_COLUMN),
+				 errmsg("column \"%s\" of table \"%s\" does not exist", missing, get_rel_name(p->relid))));
 	for (int i = 0; i < p->key.n; i++)
 		check_column(p, &p->key.at[i]);
 }
 
-static bool index_has_column(Form_pg_index index, AttrNumber column)
+static bool
+index_has_column(Form_pg_index index, AttrNumber column)
 {
 	for (int i = 0; i < index->indnkeyatts; i++)
 		if (index->indkey.values[i] == column)
@@ -244,163 +236,139 @@ static bool index_has_column(Form_pg_index index, AttrNumber column)
 	return false;
 }
 
-static void check_indexes(const Sharding *p)
+static void
+check_indexes(const Sharding *p)
 {
-	Relation rel = table_open(p->relid, AccessShareLock);
-	ListCell *lc;
+	Relation	rel = table_open(p->relid, AccessShareLock);
+	ListCell   *lc;
 
-	foreach (lc, RelationGetIndexList(rel))
+	foreach(lc, RelationGetIndexList(rel))
 	{
-		HeapTuple tuple = SearchSysCache1(INDEXRELID, lfirst_oid(lc));
+		HeapTuple	tuple = SearchSysCache1(INDEXRELID, lfirst_oid(lc));
 		Form_pg_index index = (Form_pg_index) GETSTRUCT(tuple);
-		char *name = get_rel_name(lfirst_oid(lc));
+		char	   *name = get_rel_name(lfirst_oid(lc));
 
 		for (int i = 0; index->indisexclusion && i < p->key.n; i++)
-			if (!shard_tree_is_supported() ||
-				!shard_constraints_compare_column(lfirst_oid(lc), p->key.at[i].column))
-				refuse(p->relid,
-					   psprintf("Exclusion constraint \"%s\" could not be enforced across shards.",
-								name),
-					   shard_tree_is_supported()
-						   ? "Add the distribution column WITH = to the constraint."
-						   : "Update extension nodedb to version 0.7.");
+			if (!shard_tree_is_supported() || !shard_constraints_compare_column(lfirst_oid(lc), p->key.at[i].column))
+				refuse(p->relid, psprintf("Exclusion constraint \"%s\" could not be enforced across shards.", name),
+					   shard_tree_is_supported() ? "Add the distribution column WITH = to the constraint." : "Update extension nodedb to version 0.7.");
 		for (int i = 0; index->indisunique && i < p->key.n; i++)
 		{
 			if (index_has_column(index, p->key.at[i].column) || apply_active)
 				continue;
 			if (!cluster_runs_0_7())
-				refuse(p->relid,
-					   psprintf("Unique index \"%s\" does not contain column \"%s\", so it could "
-								"not enforce uniqueness across shards.",
-								name, get_attname(p->relid, p->key.at[i].column, false)),
+				refuse(p->relid, psprintf("Unique index \"%s\" does not contain column \"%s\", so it could not enforce uniqueness across shards.", name,
+										  get_attname(p->relid, p->key.at[i].column, false)),
 					   "Upgrade nodedb on all nodes, or add the column to the index.");
 			global_keys_check_index(lfirst_oid(lc));
 		}
 		if (!index->indisvalid)
-			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name),
-				   "Drop the index, and create it again.");
+			refuse(p->relid, psprintf("Index \"%s\" is not valid.", name), "Drop the index, and create it again.");
 		index_unshared_refuse(lfirst_oid(lc));
 		ReleaseSysCache(tuple);
 	}
 	table_close(rel, NoLock);
 }
 
-static void check_constraints(const Sharding *p)
+static void
+check_constraints(const Sharding *p)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
+	Relation	catalog = table_open(ConstraintRelationId, AccessShareLock);
 	ScanKeyData key;
 	SysScanDesc scan;
-	HeapTuple tuple;
+	HeapTuple	tuple;
 
-	ScanKeyInit(&key, Anum_pg_constraint_conrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(p->relid));
+	ScanKeyInit(&key, Anum_pg_constraint_conrelid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(p->relid));
 	scan = systable_beginscan(catalog, ConstraintRelidTypidNameIndexId, true, NULL, 1, &key);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(tuple);
 
 		if (form->contype == CONSTRAINT_CHECK && form->connoinherit)
-			refuse(p->relid,
-				   psprintf("Constraint \"%s\" is marked NO INHERIT.", NameStr(form->conname)),
-				   "Drop it and add it again without NO INHERIT.");
-		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated && !apply_active &&
-			!not_valid_is_supported())
-			refuse(
-				p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)),
-				"Run ALTER TABLE ... VALIDATE CONSTRAINT first, or upgrade nodedb on all nodes.");
-		if (form->contype != CONSTRAINT_FOREIGN && !form->convalidated && !apply_active &&
-			!shard_tree_is_supported())
-			refuse(p->relid, psprintf("Constraint \"%s\" is not valid.", NameStr(form->conname)),
-				   "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or update extension nodedb to "
-				   "version 0.7.");
+			refuse(p->relid, psprintf("Constraint \"%s\" is marked NO INHERIT.", NameStr(form->conname)), "Drop it and add it again without NO INHERIT.");
+		if (form->contype == CONSTRAINT_FOREIGN && !form->convalidated && !apply_active && !not_valid_is_supported())
+			refuse(p->relid, psprintf("Foreign key \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or upgrade nodedb on all nodes.");
+		if (form->contype != CONSTRAINT_FOREIGN && !form->convalidated && !apply_active && !shard_tree_is_supported())
+			refuse(p->relid, psprintf("Constraint \"%s\" is not valid.", NameStr(form->conname)), "Run ALTER TABLE ... VALIDATE CONSTRAINT first, or update extension nodedb to version 0.7.");
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 }
 
-static void check_triggers(const Sharding *p)
+static void
+check_triggers(const Sharding *p)
 {
-	Relation rel = table_open(p->relid, AccessShareLock);
+	Relation	rel = table_open(p->relid, AccessShareLock);
 
 	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
 	{
-		Trigger *trigger = &rel->trigdesc->triggers[i];
+		Trigger    *trigger = &rel->trigdesc->triggers[i];
 
-		if (TRIGGER_FOR_ROW(trigger->tgtype) &&
-			(trigger->tgoldtable != NULL || trigger->tgnewtable != NULL))
-			refuse(p->relid,
-				   psprintf("Trigger \"%s\" is a row trigger with a transition table.",
-							trigger->tgname),
-				   "Make it a statement trigger.");
+		if (TRIGGER_FOR_ROW(trigger->tgtype) && (trigger->tgoldtable != NULL || trigger->tgnewtable != NULL))
+			refuse(p->relid, psprintf("Trigger \"%s\" is a row trigger with a transition table.", trigger->tgname), "Make it a statement trigger.");
 	}
 	table_close(rel, NoLock);
 }
 
 /* A node may have the index, as one of its own, and others not yet. */
-static void check_builds(void *arg)
+static void
+check_builds(void *arg)
 {
 	const Sharding *p = arg;
-	Oid types[] = {TEXTOID, OIDOID};
-	Datum values[] = {CStringGetTextDatum(get_namespace_name(get_rel_namespace(p->relid))),
-					  ObjectIdGetDatum(p->relid)};
+	Oid			types[] = {TEXTOID, OIDOID};
+	Datum		values[] = {CStringGetTextDatum(get_namespace_name(get_rel_namespace(p->relid))), ObjectIdGetDatum(p->relid)};
 
-	if (SPI_execute_with_args(
-			"SELECT FROM nodedb.index_builds WHERE schema = $1 AND table_name IN"
-			" (SELECT c.relname FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_inherits i ON "
-			"i.inhrelid = c.oid WHERE $2 IN (c.oid, i.inhparent))",
-			2, types, values, NULL, false, 1) != SPI_OK_SELECT)
+	if (SPI_execute_with_args("SELECT FROM nodedb.index_builds WHERE schema = $1 AND table_name IN"
+							  " (SELECT c.relname FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_inherits i ON i.inhrelid = c.oid WHERE $2 IN (c.oid, i.inhparent))", 2, types, values, NULL, false, 1) != SPI_OK_SELECT)
 		elog(ERROR, "nodedb: could not read nodedb.index_builds");
 	if (SPI_processed > 0)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
-						errmsg("an index of table \"%s\" is being built or removed",
-							   get_rel_name(p->relid)),
-						errhint("See nodedb.index_builds.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_IN_USE),
+				 errmsg("an index of table \"%s\" is being built or removed", get_rel_name(p->relid)),
+				 errhint("See nodedb.index_builds.")));
 }
 
 /* Shards keep their names when their table is renamed. Only replicated tables count, so that all nodes choose the same name. */
-static char *shard_name(Oid relid, int shard)
+static char *
+shard_name(Oid relid, int shard)
 {
 	for (int version = 1;; version++)
 	{
-		char *name = makeObjectName(
-			get_rel_name(relid),
-			version > 1 ? psprintf("v%d_%d", version, shard) : psprintf("%d", shard), NULL);
-		Oid there = get_relname_relid(name, get_rel_namespace(relid));
-		Oid parent = shard_tree_parent(there);
+		char	   *name = makeObjectName(get_rel_name(relid), version > 1 ? psprintf("v%d_%d", version, shard) : psprintf("%d", shard), NULL);
+		Oid			there = get_relname_relid(name, get_rel_namespace(relid));
+		Oid			parent = shard_tree_parent(there);
 
-		if (parent == relid || hash_partition_column(parent) < 0 ||
-			!nodedb_relid_is_distributed(there) || !shard_tree_is_supported())
+		if (parent == relid || hash_partition_column(parent) < 0 || !nodedb_relid_is_distributed(there) || !shard_tree_is_supported())
 			return name;
 	}
 }
 
 /* But for those that the table has now. */
-static void check_names(const Sharding *p)
+static void
+check_names(const Sharding *p)
 {
-	Oid schema = get_rel_namespace(p->relid);
+	Oid			schema = get_rel_namespace(p->relid);
 
 	for (int i = 0; i < p->n_shards; i++)
 	{
-		char *name = shard_name(p->relid, i);
-		Oid there = get_relname_relid(name, schema);
+		char	   *name = shard_name(p->relid, i);
+		Oid			there = get_relname_relid(name, schema);
 
-		if (OidIsValid(there) &&
-			!(get_rel_relispartition(there) && get_partition_parent(there, true) == p->relid))
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_DUPLICATE_TABLE), errmsg("relation \"%s\" already exists", name),
-				 errdetail("A shard of table \"%s\" would have this name.", get_rel_name(p->relid)),
-				 shard_tree_is_shard(there)
-					 ? errhint("Rename this shard of table \"%s\", and keep the number at its end.",
-							   shard_tree_application_name(there))
-					 : errhint("Rename that relation first.")));
+		if (OidIsValid(there) && !(get_rel_relispartition(there) && get_partition_parent(there, true) == p->relid))
+			ereport(ERROR,
+					(errcode(ERRCODE_DUPLICATE_TABLE),
+					 errmsg("relation \"%s\" already exists", name),
+					 errdetail("A shard of table \"%s\" would have this name.", get_rel_name(p->relid)),
+					 shard_tree_is_shard(there) ? errhint("Rename this shard of table \"%s\", and keep the number at its end.", shard_tree_application_name(there)) :
+					 errhint("Rename that relation first.")));
 	}
 }
 
-void ddl_shards_check(Sharding *p)
+void
+ddl_shards_check(Sharding *p)
 {
-	char *key;
-	int n;
+	char	   *key;
+	int			n;
 
 	check_relation(p);
 	if (p->column == NULL || get_rel_relkind(p->relid) == RELKIND_PARTITIONED_TABLE)
@@ -409,13 +377,13 @@ void ddl_shards_check(Sharding *p)
 		return;
 	ddl_shards_check_count(p->n_shards);
 	if (layout_base_modulus(p) < p->n_shards && !apply_active && !shard_queue_is_supported())
-		refuse(p->relid, "Shards with two moduli need nodedb 0.7 on all nodes.",
-			   "Finish the upgrade.");
+		refuse(p->relid, "Shards with two moduli need nodedb 0.7 on all nodes.", "Finish the upgrade.");
 	for (int i = 0; i < p->n_shards && !apply_active; i++)
 		if (p->groups[i] < 1 || p->groups[i] > placement_groups())
-			ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-							errmsg("there is no data group %u in this cluster", p->groups[i]),
-							errhint("See nodedb.groups.")));
+			ereport(ERROR,
+					(errcode(ERRCODE_UNDEFINED_OBJECT),
+					 errmsg("there is no data group %u in this cluster", p->groups[i]),
+					 errhint("See nodedb.groups.")));
 	check_key(p);
 	check_indexes(p);
 	check_constraints(p);
@@ -428,44 +396,45 @@ void ddl_shards_check(Sharding *p)
 /* ---- making the partitions ---- */
 
 /* A command of this one's own, that nobody sees as one. */
-static void run_part(const char *text)
+static void
+run_part(const char *text)
 {
-	List *queries = pg_analyze_and_rewrite_fixedparams(linitial_node(RawStmt, pg_parse_query(text)),
-													   text, NULL, 0, NULL);
+	List	   *queries = pg_analyze_and_rewrite_fixedparams(linitial_node(RawStmt, pg_parse_query(text)), text, NULL, 0, NULL);
 	PlannedStmt *pstmt = linitial_node(PlannedStmt, pg_plan_queries(queries, text, 0, NULL));
 
 	ProcessUtility(pstmt, text, false, PROCESS_UTILITY_SUBCOMMAND, NULL, NULL, None_Receiver, NULL);
 	CommandCounterIncrement();
 }
 
-static const char *qualified(Oid relid)
+static const char *
+qualified(Oid relid)
 {
-	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)),
-									  get_rel_name(relid));
+	return quote_qualified_identifier(get_namespace_name(get_rel_namespace(relid)), get_rel_name(relid));
 }
 
-static void append_options(StringInfo out, const char *namespace, Datum options)
+static void
+append_options(StringInfo out, const char *namespace, Datum options)
 {
-	ListCell *lc;
+	ListCell   *lc;
 
 	if (options == (Datum) 0)
 		return;
-	foreach (lc, untransformRelOptions(options))
+	foreach(lc, untransformRelOptions(options))
 	{
-		DefElem *option = lfirst_node(DefElem, lc);
+		DefElem    *option = lfirst_node(DefElem, lc);
 
-		appendStringInfo(out, "%s%s%s", out->len > 0 ? ", " : "", namespace,
-						 quote_identifier(option->defname));
+		appendStringInfo(out, "%s%s%s", out->len > 0 ? ", " : "", namespace, quote_identifier(option->defname));
 		if (option->arg != NULL)
 			appendStringInfo(out, " = %s", quote_literal_cstr(defGetString(option)));
 	}
 }
 
 /* WITH of the partitions: a partitioned table has no options itself. */
-static char *options_of(Oid relid)
+static char *
+options_of(Oid relid)
 {
-	Relation rel = table_open(relid, NoLock);
-	Oid toast = rel->rd_rel->reltoastrelid;
+	Relation	rel = table_open(relid, NoLock);
+	Oid			toast = rel->rd_rel->reltoastrelid;
 	StringInfoData out;
 
 	table_close(rel, NoLock);
@@ -477,31 +446,32 @@ static char *options_of(Oid relid)
 }
 
 /* Partitions do not take over what tells the planner how much to look at: PostgreSQL hands it down when it is set. */
-static void hand_statistics_down(Oid relid)
+static void
+hand_statistics_down(Oid relid)
 {
-	Relation rel = table_open(relid, NoLock);
-	TupleDesc desc = CreateTupleDescCopy(RelationGetDescr(rel));
+	Relation	rel = table_open(relid, NoLock);
+	TupleDesc	desc = CreateTupleDescCopy(RelationGetDescr(rel));
 
 	table_close(rel, NoLock);
 	for (int i = 0; i < desc->natts; i++)
 	{
-		HeapTuple att = SearchSysCacheCopyAttNum(relid, i + 1); /* none when it is dropped */
-		int target = HeapTupleIsValid(att) ? pg_statistics_target(att) : -1;
+		HeapTuple	att = SearchSysCacheCopyAttNum(relid, i + 1);	/* none when it is dropped */
+		int			target = HeapTupleIsValid(att) ? pg_statistics_target(att) : -1;
 
 		if (target >= 0)
-			run_part(psprintf("ALTER TABLE %s ALTER COLUMN %s SET STATISTICS %d", qualified(relid),
-							  quote_identifier(NameStr(TupleDescAttr(desc, i)->attname)), target));
+			run_part(psprintf("ALTER TABLE %s ALTER COLUMN %s SET STATISTICS %d", qualified(relid), quote_identifier(NameStr(TupleDescAttr(desc, i)->attname)),
+							  target));
 	}
 }
 
 /* PostgreSQL takes a new partition's constraints for valid, because it expects no rows. The planner would then skip the rows that violate a check. */
-static void hand_validity_down(Oid relid, const Oid *shards, int n_shards)
+static void
+hand_validity_down(Oid relid, const Oid *shards, int n_shards)
 {
-	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintRelidTypidNameIndexId,
-										   Anum_pg_constraint_conrelid, relid);
+	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintRelidTypidNameIndexId, Anum_pg_constraint_conrelid, relid);
 	/* The update to 0.7 repairs older shards, but a new node has run it before it replays their commands. */
-	bool is_updated = OidIsValid(shard_tree_function("shard_parent_name"));
-	HeapTuple tuple;
+	bool		is_updated = OidIsValid(shard_tree_function("shard_parent_name"));
+	HeapTuple	tuple;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
@@ -511,21 +481,20 @@ static void hand_validity_down(Oid relid, const Oid *shards, int n_shards)
 			not_valid_propagate(form->oid);
 		else if (!form->convalidated && is_updated)
 			for (int i = 0; i < n_shards; i++)
-				not_valid_mark(
-					get_relation_constraint_oid(shards[i], NameStr(form->conname), false), false);
+				not_valid_mark(get_relation_constraint_oid(shards[i], NameStr(form->conname), false), false);
 	}
 	catalog_scan_end(scan);
 	CommandCounterIncrement();
 }
 
 /* By which its rows are found, when it has no primary key. */
-static void hand_identity_down(Oid relid, Oid shard)
+static void
+hand_identity_down(Oid relid, Oid shard)
 {
-	Relation rel = table_open(relid, NoLock);
-	Relation part;
-	Oid index = rel->rd_rel->relreplident == REPLICA_IDENTITY_INDEX ? RelationGetReplicaIndex(rel)
-																	: InvalidOid;
-	bool is_full = rel->rd_rel->relreplident == REPLICA_IDENTITY_FULL;
+	Relation	rel = table_open(relid, NoLock);
+	Relation	part;
+	Oid			index = rel->rd_rel->relreplident == REPLICA_IDENTITY_INDEX ? RelationGetReplicaIndex(rel) : InvalidOid;
+	bool		is_full = rel->rd_rel->relreplident == REPLICA_IDENTITY_FULL;
 
 	table_close(rel, NoLock);
 	if (is_full && shard_tree_is_supported())
@@ -535,38 +504,33 @@ static void hand_identity_down(Oid relid, Oid shard)
 	part = table_open(shard, NoLock);
 	index = index_get_partition(part, index);
 	table_close(part, NoLock);
-	run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY USING INDEX %s", qualified(shard),
-					  quote_identifier(get_rel_name(index))));
+	run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY USING INDEX %s", qualified(shard), quote_identifier(get_rel_name(index))));
 }
 
 typedef struct NewPartition
 {
 	CreateStmt *stmt;
 	const char *text;
-	Oid owner;
-	Oid relid;
+	Oid			owner;
+	Oid			relid;
 } NewPartition;
 
-static void define_partition(void *arg)
+static void
+define_partition(void *arg)
 {
 	NewPartition *partition = arg;
 
-	partition->relid =
-		DefineRelation(partition->stmt, RELKIND_RELATION, partition->owner, NULL, partition->text)
-			.objectId;
+	partition->relid = DefineRelation(partition->stmt, RELKIND_RELATION, partition->owner, NULL, partition->text).objectId;
 }
 
 /* As ProcessUtility() does it; but the table is its owner's from the beginning, for whom PostgreSQL looks into the expressions of its new indexes. */
-static Oid make_partition(const char *text, Oid owner, bool is_prepared)
+static Oid
+make_partition(const char *text, Oid owner, bool is_prepared)
 {
 	static char *namespaces[] = HEAP_RELOPT_NAMESPACES;
-	CreateStmt *stmt = linitial_node(
-		CreateStmt,
-		transformCreateStmt(
-			castNode(CreateStmt, linitial_node(RawStmt, pg_parse_query(text))->stmt), text));
+	CreateStmt *stmt = linitial_node(CreateStmt, transformCreateStmt(castNode(CreateStmt, linitial_node(RawStmt, pg_parse_query(text))->stmt), text));
 	NewPartition partition = {.stmt = stmt, .text = text, .owner = owner};
-	Datum toast_options =
-		transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false);
+	Datum		toast_options = transformRelOptions((Datum) 0, stmt->options, "toast", (void *) namespaces, true, false);
 
 	type_oids_run_statement((Node *) stmt, define_partition, &partition);
 	CommandCounterIncrement();
@@ -577,26 +541,23 @@ static Oid make_partition(const char *text, Oid owner, bool is_prepared)
 	return partition.relid;
 }
 
-static Oid *make_partitions(const Sharding *p, const char *options, bool are_prepared)
+static Oid *
+make_partitions(const Sharding *p, const char *options, bool are_prepared)
 {
-	Oid schema = get_rel_namespace(p->relid);
-	Oid *shards = palloc(p->n_shards * sizeof(Oid));
+	Oid			schema = get_rel_namespace(p->relid);
+	Oid		   *shards = palloc(p->n_shards * sizeof(Oid));
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(p->relid, &form))
 		elog(ERROR, "cache lookup failed for relation %u", p->relid);
 	for (int i = 0; i < p->n_shards; i++)
 	{
-		char *name = shard_name(p->relid, i);
+		char	   *name = shard_name(p->relid, i);
 
 		CHECK_FOR_INTERRUPTS();
-		shards[i] = make_partition(
-			psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) "
-					 "USING nodedb%s",
-					 quote_qualified_identifier(get_namespace_name(schema), name),
-					 qualified(p->relid),
-					 layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options),
-			form.relowner, are_prepared);
+		shards[i] = make_partition(psprintf("CREATE TABLE %s PARTITION OF %s FOR VALUES WITH (MODULUS %d, REMAINDER %d) USING nodedb%s",
+											quote_qualified_identifier(get_namespace_name(schema), name), qualified(p->relid),
+											layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options), form.relowner, are_prepared);
 		gather_keep(shards[i]);
 		shard_tree_label(shards[i], p->groups[i]);
 		CacheInvalidateRelcacheByRelid(shards[i]);
@@ -606,7 +567,8 @@ static Oid *make_partitions(const Sharding *p, const char *options, bool are_pre
 	return shards;
 }
 
-static void drop(Oid relid)
+static void
+drop(Oid relid)
 {
 	ObjectAddress object;
 
@@ -618,20 +580,21 @@ static void drop(Oid relid)
 /* Where the rows are taken from. */
 typedef enum Rows
 {
-	ROWS_HERE,	   /* the table has them */
-	ROWS_PREPARED, /* the builder's tables do */
-	ROWS_LEFT	   /* nowhere: the next step takes those of the builder, or this is a branch */
+	ROWS_HERE,					/* the table has them */
+	ROWS_PREPARED,				/* the builder's tables do */
+	ROWS_LEFT					/* nowhere: the next step takes those of the builder, or this is a branch */
 } Rows;
 
-static void distribute(const Sharding *p, Rows rows)
+static void
+distribute(const Sharding *p, Rows rows)
 {
-	char *options = options_of(p->relid);
-	Oid heap;
-	Oid *shards;
-	Relation rel;
-	ListCell *lc;
+	char	   *options = options_of(p->relid);
+	Oid			heap;
+	Oid		   *shards;
+	Relation	rel;
+	ListCell   *lc;
 
-	foreach (lc, dimensions_commands(&p->key))
+	foreach(lc, dimensions_commands(&p->key))
 		run_part(lfirst(lc));
 	heap = ddl_shards_to_partitioned(p->relid, &p->key);
 	shards = make_partitions(p, options, rows == ROWS_PREPARED);
@@ -651,20 +614,20 @@ static void distribute(const Sharding *p, Rows rows)
 }
 
 /* A foreign key to the table has a part for each shard. DETACH PARTITION would drop it too, but would search the referencing table first. */
-static void drop_references(Oid shard)
+static void
+drop_references(Oid shard)
 {
 	SysScanDesc scan = catalog_scan_dependents(RelationRelationId, shard);
 	ObjectAddresses *objects = new_object_addresses();
-	List *constraints = NIL;
-	HeapTuple tuple;
-	ListCell *lc;
+	List	   *constraints = NIL;
+	HeapTuple	tuple;
+	ListCell   *lc;
 
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 		if (((Form_pg_depend) GETSTRUCT(tuple))->classid == ConstraintRelationId)
-			constraints =
-				list_append_unique_oid(constraints, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
+			constraints = list_append_unique_oid(constraints, ((Form_pg_depend) GETSTRUCT(tuple))->objid);
 	catalog_scan_end(scan);
-	foreach (lc, constraints)
+	foreach(lc, constraints)
 	{
 		ObjectAddress object;
 		Form_pg_constraint form;
@@ -673,8 +636,7 @@ static void drop_references(Oid shard)
 		form = HeapTupleIsValid(tuple) ? (Form_pg_constraint) GETSTRUCT(tuple) : NULL;
 		ObjectAddressSet(object, ConstraintRelationId, lfirst_oid(lc));
 		if (form != NULL && form->confrelid == shard &&
-			deleteDependencyRecordsForClass(ConstraintRelationId, form->oid, ConstraintRelationId,
-											DEPENDENCY_INTERNAL) > 0)
+			deleteDependencyRecordsForClass(ConstraintRelationId, form->oid, ConstraintRelationId, DEPENDENCY_INTERNAL) > 0)
 			add_exact_object_address(&object, objects);
 	}
 	CommandCounterIncrement();
@@ -682,12 +644,13 @@ static void drop_references(Oid shard)
 	CommandCounterIncrement();
 }
 
-static void undistribute(Oid relid, Rows rows)
+static void
+undistribute(Oid relid, Rows rows)
 {
-	int n;
-	char *key;
-	Oid *shards = ddl_shards_required(relid, &n, &key);
-	Oid heap = ddl_shards_make_heap(relid, shards[0]);
+	int			n;
+	char	   *key;
+	Oid		   *shards = ddl_shards_required(relid, &n, &key);
+	Oid			heap = ddl_shards_make_heap(relid, shards[0]);
 
 	if (rows == ROWS_HERE)
 		ddl_shards_gather(relid, shards, n, heap);
@@ -697,7 +660,7 @@ static void undistribute(Oid relid, Rows rows)
 		drop(shards[i]);
 	}
 	ddl_shards_to_plain(relid, heap);
-	gather_keep(relid); /* it returns to its former group, which may be remote */
+	gather_keep(relid);			/* it returns to its former group, which may be remote */
 	drop(heap);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(relid, &relid, 1);
@@ -709,20 +672,20 @@ static void undistribute(Oid relid, Rows rows)
 
 /* ---- the command that travels ---- */
 
-static void read_groups(Sharding *p, ArrayType *array)
+static void
+read_groups(Sharding *p, ArrayType *array)
 {
-	Datum *groups;
-	bool *nulls;
+	Datum	   *groups;
+	bool	   *nulls;
 
-	deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &groups, &nulls,
-					  &p->n_shards);
+	deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &groups, &nulls, &p->n_shards);
 	p->groups = palloc(Max(p->n_shards, 1) * sizeof(NdGroupId));
 	for (int i = 0; i < p->n_shards; i++)
-		p->groups[i] =
-			nulls[i] || DatumGetInt32(groups[i]) < 0 ? 0 : (NdGroupId) DatumGetInt32(groups[i]);
+		p->groups[i] = nulls[i] || DatumGetInt32(groups[i]) < 0 ? 0 : (NdGroupId) DatumGetInt32(groups[i]);
 }
 
-void ddl_shards_raise_changed(Oid relid)
+void
+ddl_shards_raise_changed(Oid relid)
 {
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_IN_USE),
@@ -731,34 +694,33 @@ void ddl_shards_raise_changed(Oid relid)
 }
 
 /* Here, on this node; the hook sees to the others. */
-static void shard(text *table, char *column, ArrayType *groups, int modulus)
+static void
+shard(text *table, char *column, ArrayType *groups, int modulus)
 {
-	Sharding p = {.column = column, .modulus = modulus};
-	RangeVar *name = makeRangeVarFromNameList(textToQualifiedNameList(table));
-	Relation rel;
-	Rights caller;
-	bool prepared;
-	bool damaged;
-	Rows rows;
+	Sharding	p = {.column = column, .modulus = modulus};
+	RangeVar   *name = makeRangeVarFromNameList(textToQualifiedNameList(table));
+	Relation	rel;
+	Rights		caller;
+	bool		prepared;
+	bool		damaged;
+	Rows		rows;
 	TimestampTz locked;
-	Estimates *estimates;
+	Estimates  *estimates;
 
 	if (column != NULL)
 		read_groups(&p, groups);
 	if (modulus != 0 && (modulus > p.n_shards || modulus <= p.n_shards / 2))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("modulus %d does not fit %d shards", modulus, p.n_shards)));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("modulus %d does not fit %d shards", modulus, p.n_shards)));
 	p.relid = RangeVarGetRelidExtended(name, NoLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
 	prepared = !ddl_in_branch && ddl_shards_yield(&p);
 	ddl_shards_lock(p.relid);
-	p.relid =
-		RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);
+	p.relid = RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);
 	locked = GetCurrentTimestamp();
 	if (!apply_active && !ddl_is_running())
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("shards can be changed only in a replicated database of a cluster, "
-							   "and only on all nodes at once")));
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("shards can be changed only in a replicated database of a cluster, and only on all nodes at once")));
 	if (apply_active && p.column != NULL)
 		index_unshared_drop_all(p.relid);
 	ddl_shards_check(&p);
@@ -774,10 +736,8 @@ static void shard(text *table, char *column, ArrayType *groups, int modulus)
 	resharded_note();
 	estimates = prepared ? estimates_save(p.relid) : NULL;
 
-	caller = rights_of_nodedb(
-		rights_search_path()); /* who has the table may lack rights to its schema */
-	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE,
-							 true, 0, false);
+	caller = rights_of_nodedb(rights_search_path());	/* who has the table may lack rights to its schema */
+	(void) set_config_option("default_tablespace", "", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
 	if (get_rel_relkind(p.relid) == RELKIND_PARTITIONED_TABLE)
 		undistribute(p.relid, prepared && p.column != NULL ? ROWS_LEFT : rows);
 	if (p.column != NULL)
@@ -792,54 +752,52 @@ static void shard(text *table, char *column, ArrayType *groups, int modulus)
 		damage_inherit(find_all_inheritors(p.relid, NoLock, NULL));
 	ereport(LOG,
 			(errmsg("nodedb: table \"%s\" %s, %ld ms after it was locked", get_rel_name(p.relid),
-					prepared ? "switched to the prepared files" : "was copied under its lock",
-					TimestampDifferenceMilliseconds(locked, GetCurrentTimestamp())),
+					prepared ? "switched to the prepared files" : "was copied under its lock", TimestampDifferenceMilliseconds(locked, GetCurrentTimestamp())),
 			 errhidestmt(true)));
 }
 
 /* CALL nodedb.shard_table(table, column, groups) */
-Datum nodedb_shard_table(PG_FUNCTION_ARGS)
+Datum
+nodedb_shard_table(PG_FUNCTION_ARGS)
 {
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) != PG_ARGISNULL(2))
-		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-						errmsg("table, column and groups must not be null")));
-	shard(PG_GETARG_TEXT_PP(0), PG_ARGISNULL(1) ? NULL : NameStr(*PG_GETARG_NAME(1)),
-		  PG_ARGISNULL(2) ? NULL : PG_GETARG_ARRAYTYPE_P(2), 0);
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table, column and groups must not be null")));
+	shard(PG_GETARG_TEXT_PP(0), PG_ARGISNULL(1) ? NULL : NameStr(*PG_GETARG_NAME(1)), PG_ARGISNULL(2) ? NULL : PG_GETARG_ARRAYTYPE_P(2), 0);
 	PG_RETURN_NULL();
 }
 
 /* CALL nodedb.shard_array(table, key, groups), or shard_table(table, key, groups, modulus) */
-Datum nodedb_shard_array(PG_FUNCTION_ARGS)
+Datum
+nodedb_shard_array(PG_FUNCTION_ARGS)
 {
 	if (!apply_active)
 		shard_overloads_check_call(fcinfo);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1) || PG_ARGISNULL(2))
-		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-						errmsg("table, key and groups must not be null")));
-	shard(PG_GETARG_TEXT_PP(0), text_to_cstring(PG_GETARG_TEXT_PP(1)), PG_GETARG_ARRAYTYPE_P(2),
-		  PG_NARGS() > 3 && !PG_ARGISNULL(3) ? PG_GETARG_INT32(3) : 0);
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table, key and groups must not be null")));
+	shard(PG_GETARG_TEXT_PP(0), text_to_cstring(PG_GETARG_TEXT_PP(1)), PG_GETARG_ARRAYTYPE_P(2), PG_NARGS() > 3 && !PG_ARGISNULL(3) ? PG_GETARG_INT32(3) : 0);
 	PG_RETURN_NULL();
 }
 
 /* ---- what users call ---- */
 
 /* A table with a shard outside group 1 is analyzed automatically (remote/statistics.h). */
-static int hint_at_analyze(const Sharding *p)
+static int
+hint_at_analyze(const Sharding *p)
 {
 	for (int i = 0; i < p->n_shards; i++)
 		if (p->groups[i] != PLACEMENT_DEFAULT)
 			return 0;
-	return errhint(
-		"Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.");
+	return errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.");
 }
 
-void ddl_shards_issue(const Sharding *p)
+void
+ddl_shards_issue(const Sharding *p)
 {
-	bool one_column = p->key.n == 1 && !p->key.at[0].tiled;
-	bool two_moduli = layout_base_modulus(p) < p->n_shards;
+	bool		one_column = p->key.n == 1 && !p->key.at[0].tiled;
+	bool		two_moduli = layout_base_modulus(p) < p->n_shards;
 	StringInfoData text;
 
-	AcceptInvalidationMessages(); /* it may have been dropped or renamed */
+	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
 	check_relation(p);
 	if (partitioned_by_application(p->relid))
 	{
@@ -847,9 +805,7 @@ void ddl_shards_issue(const Sharding *p)
 		return;
 	}
 	initStringInfo(&text);
-	appendStringInfo(&text, "CALL nodedb.%s(%s, ",
-					 p->column == NULL || one_column || two_moduli ? "shard_table" : "shard_array",
-					 quote_literal_cstr(qualified(p->relid)));
+	appendStringInfo(&text, "CALL nodedb.%s(%s, ", p->column == NULL || one_column || two_moduli ? "shard_table" : "shard_array", quote_literal_cstr(qualified(p->relid)));
 	if (p->column == NULL)
 		appendStringInfoString(&text, "NULL, NULL)");
 	else
@@ -862,33 +818,35 @@ void ddl_shards_issue(const Sharding *p)
 	ddl_run(text.data);
 }
 
-void ddl_shards_report(const Sharding *p)
+void
+ddl_shards_report(const Sharding *p)
 {
-	bool one_column = p->key.n == 1 && !p->key.at[0].tiled;
+	bool		one_column = p->key.n == 1 && !p->key.at[0].tiled;
 
 	AcceptInvalidationMessages();
 	if (get_rel_name(p->relid) == NULL)
 		return;
 	if (p->column != NULL && !one_column)
-		ereport(NOTICE, (errmsg("table \"%s\" is distributed over %d shards",
-								get_rel_name(p->relid), p->n_shards),
-						 errdetail(PARTITIONING_LIMITS, "the dimensions"), hint_at_analyze(p)));
+		ereport(NOTICE,
+				(errmsg("table \"%s\" is distributed over %d shards", get_rel_name(p->relid), p->n_shards),
+				 errdetail(PARTITIONING_LIMITS, "the dimensions"),
+				 hint_at_analyze(p)));
 	else if (p->column != NULL)
-		ereport(NOTICE, (errmsg("table \"%s\" is distributed over %d shards by column \"%s\"",
-								get_rel_name(p->relid), p->n_shards, p->column),
-						 errdetail(PARTITIONING_LIMITS, "that column"), hint_at_analyze(p)));
+		ereport(NOTICE,
+				(errmsg("table \"%s\" is distributed over %d shards by column \"%s\"", get_rel_name(p->relid), p->n_shards, p->column),
+				 errdetail(PARTITIONING_LIMITS, "that column"),
+				 hint_at_analyze(p)));
 }
 
 /* One after another, from the first group on: tables of as many shards, by columns of one type, have equal values in one group.
  * With a replication factor group 1 is left out, because every node stores it. */
-void ddl_shards_choose_groups(Sharding *p, int n_shards)
+void
+ddl_shards_choose_groups(Sharding *p, int n_shards)
 {
-	NdGroupId first = replicas_are_partial() && placement_groups() > 1 ? 2 : 1;
-	uint32 groups = Max(placement_groups(), 1) - first + 1;
+	NdGroupId	first = replicas_are_partial() && placement_groups() > 1 ? 2 : 1;
+	uint32		groups = Max(placement_groups(), 1) - first + 1;
 
-	p->n_shards = n_shards > 0
-					  ? n_shards
-					  : Min(Max(SHARDS_A_GROUP * (int) groups, SHARDS_DEFAULT_MIN), SHARDS_MAX);
+	p->n_shards = n_shards > 0 ? n_shards : Min(Max(SHARDS_A_GROUP * (int) groups, SHARDS_DEFAULT_MIN), SHARDS_MAX);
 	p->groups = palloc(Max(p->n_shards, 1) * sizeof(NdGroupId));
 	for (int i = 0; i < p->n_shards; i++)
 		p->groups[i] = first + i % groups;
@@ -896,9 +854,10 @@ void ddl_shards_choose_groups(Sharding *p, int n_shards)
 	p->groups_are_default = true;
 }
 
-void ddl_shards_read_layout(Oid relid, Sharding *layout)
+void
+ddl_shards_read_layout(Oid relid, Sharding *layout)
 {
-	Oid *shards;
+	Oid		   *shards;
 
 	if (partitioned_read_layout(relid, layout))
 		return;
@@ -910,56 +869,56 @@ void ddl_shards_read_layout(Oid relid, Sharding *layout)
 }
 
 /* As another table has them. */
-static void copy_groups(Sharding *p, Oid other, bool given, int n_shards)
+static void
+copy_groups(Sharding *p, Oid other, bool given, int n_shards)
 {
-	char *column = p->column;
-	AttrNumber attnum;
-	AttrNumber own = get_attnum(p->relid, p->column);
-	Oid type;
-	int32 typmod;
-	Oid collation;
-	Oid own_collation;
+	char	   *column = p->column;
+	AttrNumber	attnum;
+	AttrNumber	own = get_attnum(p->relid, p->column);
+	Oid			type;
+	int32		typmod;
+	Oid			collation;
+	Oid			own_collation;
 
 	ddl_shards_read_layout(other, p);
 	attnum = get_attnum(other, p->column);
 	p->column = column;
 	if (attnum == InvalidAttrNumber)
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
-						errmsg("table \"%s\" is not sharded by the value of a single column",
-							   get_rel_name(other)),
-						errhint("Use nodedb.create_array(). Arrays with the same dimensions, tiles "
-								"and number of shards are colocated.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("table \"%s\" is not sharded by the value of a single column", get_rel_name(other)),
+				 errhint("Use nodedb.create_array(). Arrays with the same dimensions, tiles and number of shards are colocated.")));
 	if (given && n_shards != p->n_shards)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-			 errmsg("table \"%s\" has %d shards, and a colocated table must have the same number",
-					get_rel_name(other), p->n_shards)));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("table \"%s\" has %d shards, and a colocated table must have the same number", get_rel_name(other), p->n_shards)));
 	get_atttypetypmodcoll(other, attnum, &type, &typmod, &collation);
 	if (own > 0)
 	{
-		Oid own_type;
+		Oid			own_type;
 
 		get_atttypetypmodcoll(p->relid, own, &own_type, &typmod, &own_collation);
 		if (getBaseType(own_type) != getBaseType(type) || own_collation != collation)
 			ereport(ERROR,
 					(errcode(ERRCODE_DATATYPE_MISMATCH),
-					 errmsg("table \"%s\" is sharded by a column of type %s and cannot be "
-							"colocated with a column of type %s",
-							get_rel_name(other), format_type_be(type), format_type_be(own_type))));
+					 errmsg("table \"%s\" is sharded by a column of type %s and cannot be colocated with a column of type %s", get_rel_name(other),
+							format_type_be(type), format_type_be(own_type))));
 	}
 }
 
-void ddl_shards_check_count(int n_shards)
+void
+ddl_shards_check_count(int n_shards)
 {
 	if (n_shards < 1 || n_shards > SHARDS_MAX)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("the number of shards must be between 1 and %d", SHARDS_MAX)));
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("the number of shards must be between 1 and %d", SHARDS_MAX)));
 }
 
-static void check_asked(ShardsAsked *asked)
+static void
+check_asked(ShardsAsked *asked)
 {
-	Sharding *p = &asked->p;
+	Sharding   *p = &asked->p;
 
 	if (!partitioned_by_application(p->relid))
 	{
@@ -975,9 +934,10 @@ static void check_asked(ShardsAsked *asked)
 	asked->tables = partitioned_find_pending(p);
 }
 
-static void ask_create(void *arg)
+static void
+ask_create(void *arg)
 {
-	Sharding *p = &((ShardsAsked *) arg)->p;
+	Sharding   *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
 
 	p->relid = PG_GETARG_OID(0);
@@ -989,46 +949,46 @@ static void ask_create(void *arg)
 			return;
 	}
 	if (p->column != NULL || hash_partition_column(p->relid) >= 0)
-		ereport(ERROR, (errcode(ERRCODE_WRONG_OBJECT_TYPE),
-						errmsg("table \"%s\" is already partitioned", get_rel_name(p->relid)),
-						errhint("Use nodedb.place_table() to place its partitions in a data group, "
-								"or nodedb.change_shard_count() to change the number of shards of "
-								"a sharded table.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
+				 errmsg("table \"%s\" is already partitioned", get_rel_name(p->relid)),
+				 errhint("Use nodedb.place_table() to place its partitions in a data group, or nodedb.change_shard_count() to change the number of shards of a sharded table.")));
 	if (get_rel_relispartition(p->relid))
-		refuse(p->relid, "The table is a partition.",
-			   "Shard its parent table, or detach the partition.");
+		refuse(p->relid, "The table is a partition.", "Shard its parent table, or detach the partition.");
 	p->column = NameStr(*PG_GETARG_NAME(1));
 	if (!PG_ARGISNULL(2))
 		ddl_shards_check_count(PG_GETARG_INT32(2));
 	if (PG_ARGISNULL(3))
 		ddl_shards_choose_groups(p, PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
 	else
-		copy_groups(p, PG_GETARG_OID(3), !PG_ARGISNULL(2),
-					PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
+		copy_groups(p, PG_GETARG_OID(3), !PG_ARGISNULL(2), PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2));
 	check_asked(arg);
 }
 
 /* These are no errors, because release 0.6 allows them. */
-static void ask_create_and_warn(void *arg)
+static void
+ask_create_and_warn(void *arg)
 {
 	ask_create(arg);
 	shard_hazards_report(&((ShardsAsked *) arg)->p, WARNING);
 }
 
-static void ask_undistribute(void *arg)
+static void
+ask_undistribute(void *arg)
 {
-	Sharding *p = &((ShardsAsked *) arg)->p;
+	Sharding   *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
 
 	p->relid = PG_GETARG_OID(0);
 	check_asked(arg);
 	if (((ShardsAsked *) arg)->tables == NIL)
-		ddl_shards_read_layout(p->relid, &(Sharding){0}); /* raises an error unless it is sharded */
+		ddl_shards_read_layout(p->relid, &(Sharding) {0});	/* raises an error unless it is sharded */
 }
 
-static void ask_change(void *arg)
+static void
+ask_change(void *arg)
 {
-	Sharding *p = &((ShardsAsked *) arg)->p;
+	Sharding   *p = &((ShardsAsked *) arg)->p;
 	FunctionCallInfo fcinfo = ((ShardsAsked *) arg)->fcinfo;
 
 	p->relid = PG_GETARG_OID(0);
@@ -1043,16 +1003,17 @@ static void ask_change(void *arg)
 	((ShardsAsked *) arg)->tables = shard_tree_leaves(p->relid);
 }
 
-Datum nodedb_create_distributed_table(PG_FUNCTION_ARGS)
+Datum
+nodedb_create_distributed_table(PG_FUNCTION_ARGS)
 {
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
-		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
-						errmsg("table and column must not be null")));
+		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("table and column must not be null")));
 	ddl_shards_ask(fcinfo, ask_create_and_warn);
 	PG_RETURN_VOID();
 }
 
-void ddl_shards_check_create(FunctionCallInfo fcinfo)
+void
+ddl_shards_check_create(FunctionCallInfo fcinfo)
 {
 	ShardsAsked asked = {.fcinfo = fcinfo};
 
@@ -1060,13 +1021,15 @@ void ddl_shards_check_create(FunctionCallInfo fcinfo)
 	shard_hazards_report(&asked.p, ERROR);
 }
 
-Datum nodedb_undistribute_table(PG_FUNCTION_ARGS)
+Datum
+nodedb_undistribute_table(PG_FUNCTION_ARGS)
 {
 	ddl_shards_ask(fcinfo, ask_undistribute);
 	PG_RETURN_VOID();
 }
 
-Datum nodedb_change_shard_count(PG_FUNCTION_ARGS)
+Datum
+nodedb_change_shard_count(PG_FUNCTION_ARGS)
 {
 	shard_overloads_check_call(fcinfo);
 	ddl_shards_ask(fcinfo, ask_change);
