@@ -332,6 +332,21 @@ def a_migration_passes_the_maintenance_that_waits_for_it(c):
 
 
 @test
+def a_reader_in_a_cycle_passes_vacuum_full(c):
+    make_counters(c, "bloated")
+    make_counters(c, "beside")
+    with Sessions(c) as s:
+        writer, vacuum = s.on(2, "BEGIN; DELETE FROM bloated"), s.on(3)
+        reader = s.on(3, "BEGIN; UPDATE beside SET n = 1")
+        vacuum.wait_for(writer, "VACUUM FULL bloated")
+        poll("its place in the queue", lambda: c.value(
+            3, "SELECT true FROM pg_locks WHERE pid = $1 AND NOT granted", vacuum.pid))
+        reader.wait_for(vacuum, "TABLE bloated; COMMIT")
+        writer.run("UPDATE beside SET n = 2; COMMIT")
+        equal((reader.outcome(), vacuum.outcome()), ("ok", "ok"))
+
+
+@test
 def a_share_request_in_a_cycle_passes_the_waiters(c):
     make_counters(c, "shared")
     make_counters(c, "taken")

@@ -264,7 +264,7 @@ static bool serves_a_visit(const Collection *c, int pid, const LockInstanceData 
 	for (uint32 i = 0; i < c->visit_count; i++)
 		if (c->visits[i].id.node == nodedb_shared->self &&
 			locks_owner_pid(c->visits[i].id.owner) == (uint32) pid &&
-			(c->visits[i].state == VISIT_ACTIVE || visit_blocks(&c->visits[i], waiter)))
+			visit_blocks(&c->visits[i], waiter))
 			return true;
 	return is_applier(pid) || is_queue_worker(c, pid);
 }
