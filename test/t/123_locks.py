@@ -294,6 +294,20 @@ def a_cycle_through_the_queue_of_a_table_has_no_victim(c):
 
 
 @test
+def a_request_can_restart_after_a_long_wait(c):
+    make_counters(c, "patient")
+    with Sessions(c) as s:
+        holder = s.on(2, "BEGIN; TABLE patient")
+        waiter = s.on(1, "SET nodedb.commit_timeout = '2s'; BEGIN")
+        waiter.wait_for(holder, "LOCK patient; ROLLBACK")
+        poll("the wait to outlast the timeout", lambda: c.value(
+            1, "SELECT true FROM pg_locks WHERE pid = $1 AND waitstart < now() - interval '2s'",
+            waiter.pid))
+        holder.run("LOCK patient; ROLLBACK")
+        equal(waiter.outcome(), "ok")
+
+
+@test
 def a_writer_passes_the_share_request_that_waits_for_it(c):
     make_counters(c, "indexed")
     requests = ("LOCK indexed IN SHARE MODE", "CREATE INDEX ON indexed (n)")

@@ -228,7 +228,7 @@ static void make_attempt(void *arg)
 {
 	TableRequest *request = arg;
 
-	request->began = GetCurrentTimestamp();
+	request->began = request->answered = GetCurrentTimestamp();
 	lock_events_slot()->note = request->note;
 	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec, false);
 	lock_events_wake_worker();
@@ -271,7 +271,6 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 	if (lock_owner_policy() == LOCK_POLICY_NONE || !describe_request(&request))
 		return false;
 	row_locks_settle();
-	request.answered = GetCurrentTimestamp();
 	if (wait != TABLE_LOCK_NOWAIT)
 		lock_waiting_begin((LockWait){
 			.kind = LOCK_WAIT_TABLE, .mode = request.spec.mode, .table = request.spec.table});
@@ -280,10 +279,7 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 		(void) subtransaction_try(make_attempt, ends_only_attempt, &request);
 		/* Several SHARE requests can block one waiter, so they must be absent at the same time. */
 		if (!request.locked && (wait == TABLE_LOCK_POLITE || (mode == ShareLock && attempts > 1)))
-		{
 			pause_politely(attempts);
-			request.answered = GetCurrentTimestamp();
-		}
 	}
 	lock_waiting_end();
 	AcceptInvalidationMessages();
