@@ -176,8 +176,8 @@ typedef struct LockWait
 enum
 {
 	LOCKS_EDGE_LOCAL = 1,  /* PostgreSQL's own deadlock detector sees it */
-	LOCKS_EDGE_COARSE = 2, /* a lock with LOCKS_COARSE or LOCKS_ALL_ROWS causes it */
-	LOCKS_EDGE_ENDING = 4, /* the blocker is committing, so this edge is in no cycle */
+	LOCKS_EDGE_COARSE = 2, /* LOCKS_COARSE, LOCKS_ALL_ROWS or a queue's order causes it */
+	LOCKS_EDGE_ENDING = 4, /* it is in no cycle: the blocker commits, or is only queued */
 	/*
 	 * Not a wait: the "blocker" is a waiting branch, and its wait counts as that of the "waiter", its
 	 * coordinator. All other edges must name coordinators instead of their branches.
