@@ -138,7 +138,6 @@ class Oracle(_Player):
         self._set_up(setup)
         self.trace = Trace(setup)
         self.running = {}                                   # session name -> SQL
-        self.requeued = {}                                  # Move.permitted, until they complete
         self.history = {name: [] for name in SESSIONS}      # the SQL of its open transaction
         for step in itertools.chain(steps, self._final_commits()):
             self.safe_move_count = len(self.trace.moves)
@@ -200,23 +199,13 @@ class Oracle(_Player):
         """Add a move to the trace, and return {waiter: its blockers}."""
         waits = self.site.settle([self.sessions[name] for name in self.running])
         move = Move(step, {})
-        if passed := self._waiters_behind_passed_lock(step):
-            self.requeued.update(dict.fromkeys(passed, ("requeued-lock", "(?!ERROR 40P01).*")))
-            self.requeued[step.session] = ("requeued-lock", WAITS)
-        move.permitted.update(self.requeued)
         for name in sorted(self.running, key=lambda name: name != step.session):
             session = self.sessions[name]
             if session in waits:
                 move.outcomes[name] = WAITS
                 if self._may_wait_for_existing_key(session, waits[session]):
                     skipped = "|no rows" * ("DO NOTHING" in self.running[name])
-                    if skipped and "REPEATABLE READ" in self.history[name][0]:
-                        skipped += "|ERROR 40001"       # the existing row is too new to be skipped
                     move.permitted[name] = ("existing-key-at-once", "ERROR 23505" + skipped)
-                if (re.search("KEY SHARE (NOWAIT|SKIP LOCKED)", self.running[name])
-                        and self._awaited_lock(session)[0] == "transactionid"):
-                    move.permitted[name] = ("key-share-nowait", "ERROR 55P03"
-                                            if "NOWAIT" in self.running[name] else "(?!ERROR).*")
                 if self._waits_behind_second_strong_lock(session):
                     move.permitted[name] = ("second-strong-lock", ".*")
             else:
@@ -225,11 +214,6 @@ class Oracle(_Player):
                     move.permitted[name] = ("statement-retry", ".*")
                 if move.outcomes[name] == "ERROR 55P03" and self._nowait_meets_own_waiter(name):
                     move.permitted[name] = ("nowait-of-holder", "ok")
-                if move.outcomes[name] == "ERROR 55P03" and self._nowait_meets_second(name, waits):
-                    move.permitted[name] = ("second-strong-lock", "ok")
-                if move.outcomes[name] == "ERROR 23505" and self._may_lock_second_value(name):
-                    move.permitted[name] = ("all-values-first", WAITS)
-                self.requeued.pop(name, None)
                 del self.running[name]
                 if not session.connection.in_transaction:
                     self.history[name] = []
@@ -251,32 +235,6 @@ class Oracle(_Player):
                 AND second.pid = ANY (pg_blocking_pids($1))
                 AND first.pid = ANY (pg_blocking_pids(second.pid))""", waiter.pid))
 
-    def _waiters_behind_passed_lock(self, step):
-        """If the step is a lock upgrade that passes a waiting request, return those behind it."""
-        family = script.families(step.sql)
-        if not (script.locks_table(step.sql) and any(
-                family & script.families(earlier) for earlier in self.history[step.session][:-1])):
-            return []
-        queue = [name for name, sql in self.running.items()
-                 if name != step.session and family & script.families(sql)]
-        return list(itertools.dropwhile(lambda name: not script.locks_table(self.running[name]),
-                                        queue))[1:]
-
-    def _may_lock_second_value(self, name):
-        """Return whether another transaction has written the table that has two unique keys."""
-        return "uniq" in script.families(self.running[name]) and any(
-            re.match("(INSERT INTO|UPDATE|DELETE FROM|MERGE INTO) uniq ", earlier)
-            for other in SESSIONS if other != name for earlier in self.history[other])
-
-    def _nowait_meets_second(self, name, waits):
-        """Return whether LOCK NOWAIT may have met a request that waits for another table lock."""
-        def is_rival(sql):
-            return (script.locks_table(sql) and not re.search("IN (ACCESS SHARE|ROW)", sql)
-                    and script.families(sql) & script.families(self.running[name]))
-        return self.running[name].startswith("LOCK") and any(
-            is_rival(self.running[waiter.name]) and any(map(is_rival, self.history[blocker.name]))
-            for waiter in waits for blocker in waits[waiter])
-
     def _nowait_meets_own_waiter(self, name):
         """Return whether LOCK NOWAIT may have met a session that waits for an earlier lock."""
         sql = self.running[name]
@@ -286,11 +244,10 @@ class Oracle(_Player):
                         for earlier in self.history[name][:-1]))
 
     def _may_wait_for_existing_key(self, waiter, blockers):
-        """Return whether the waiter may be adding a key that a blocker has not removed yet."""
+        """Return whether the waiter may be adding a key that a blocker's UPDATE has kept."""
         sql = self.running[waiter.name]
         return (script.may_add_key(sql) and self._awaited_lock(waiter)[0] == "transactionid"
-                and any((script.may_update_and_keep_key(earlier)
-                         or earlier == self.running.get(blocker.name) and "SET id =" in earlier)
+                and any(script.may_update_and_keep_key(earlier)
                         and script.families(sql) & script.families(earlier)
                         for blocker in blockers for earlier in self.history[blocker.name]))
 

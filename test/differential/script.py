@@ -40,10 +40,6 @@ def is_schema_change(sql):
     return sql.startswith(("ALTER", "CREATE", "DROP", "TRUNCATE"))
 
 
-def locks_table(sql):
-    return is_schema_change(sql) or sql.startswith("LOCK")
-
-
 def reads_rows(sql):
     return sql.startswith(("SELECT", "INSERT", "UPDATE", "DELETE", "MERGE"))
 
@@ -59,5 +55,5 @@ def may_add_key(sql):
 
 def may_update_and_keep_key(sql):
     """Return whether the statement can update a row without changing all of its unique values."""
-    return bool(re.search(r"\bSET (?!id =)|UPDATE uniq SET|SET id = (\d+) WHERE id = \1\b", sql)
+    return bool(re.search(r"\bSET (?!id =)|UPDATE uniq SET", sql)
                 or families(sql) & {"fk", "trig"} and re.match("INSERT|UPDATE|DELETE|MERGE", sql))
