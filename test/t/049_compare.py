@@ -146,14 +146,15 @@ def what_a_busy_node_has_missed_is_read_again(c):
     c.execute(1, "SELECT nodedb.transfer_leadership(1, 1)")
     change_rows(c, 3)
     reader = int(c.value(
-        3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb reader'"))
+        3, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb reader'"
+           " AND datname = current_database()"))
 
     def until_the_roll_call():
         try:
             poll("the roll call", lambda: c.value(
                 1, "SELECT after = '{NULL}' FROM nodedb.comparison") == "t", 120)
             c.wait_caught_up()
-            equal(c.log(3).count("commits have waited in vain"), 1)
+            equal(c.log(3)[stopped_at:].count(f"in vain for the comparison's reader {reader}\n"), 1)
         finally:
             os.kill(reader, signal.SIGCONT)
             c.execute(3, "ALTER SYSTEM RESET log_min_messages")
@@ -162,6 +163,7 @@ def what_a_busy_node_has_missed_is_read_again(c):
     c.execute(3, "ALTER SYSTEM SET log_min_messages = debug1")
     c.execute(3, "SELECT pg_reload_conf()")
     stop_when_idle(reader)
+    stopped_at = len(c.log(3))
     number = a_round(c, until_the_roll_call)
     equal(c.execute(1, "SELECT node_id, table_name FROM nodedb.differences WHERE round = $1"
                        " ORDER BY 2", number),

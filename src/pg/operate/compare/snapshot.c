@@ -91,9 +91,10 @@ void compare_want_reader(void)
 bool compare_wait_for_snapshot(uint64 turn)
 {
 	CompareState *s = compare_state();
+	const Latch *reader = s->reader;
 	TimestampTz until = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), SNAPSHOT_MS);
 
-	if (s->reader == NULL || pg_atomic_read_u32(&s->reader_is_busy))
+	if (reader == NULL || pg_atomic_read_u32(&s->reader_is_busy))
 	{
 		nodedb_wake(&s->reader);
 		return false;
@@ -107,7 +108,8 @@ bool compare_wait_for_snapshot(uint64 turn)
 	pg_atomic_write_u64(&s->turn, 0);
 	if (pg_atomic_read_u64(&s->taken) == turn)
 		return true;
-	elog(DEBUG1, "nodedb: commits have waited in vain for the comparison's reader");
+	elog(DEBUG1, "nodedb: commits have waited in vain for the comparison's reader %d",
+		 reader->owner_pid);
 	pg_atomic_write_u32(&s->reader_is_busy, 1);
 	nodedb_wake(&s->reader);
 	return false;
