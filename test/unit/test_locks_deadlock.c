@@ -210,6 +210,22 @@ static void an_incomplete_table_lock_is_restarted(void **state)
 	expect_verdicts("victim 21");
 }
 
+static void an_upgrade_passes_the_request_that_waits_for_it(void **state)
+{
+	(void) state;
+	ask(21, 0, KEY_REL_ACCESS_EXCLUSIVE, 0);
+	kit_run();
+	ask(31, 0, KEY_REL_SHARE, 0);
+	add_wait(21, 100, 1000)->number = 1;
+	add_wait(31, 50, 1000)->number = 1;
+	add_edge(21, 31, 0);
+	expect_verdicts("n1 visit 31; n2 visit 31; n3 visit 31");
+
+	/* A node of an older release still makes the upgrade wait. */
+	add_edge(31, 21, 0)->blocker_number = 1;
+	expect_verdicts("restart 21");
+}
+
 static void a_silent_node_is_left_out(void **state)
 {
 	(void) state;
@@ -302,6 +318,7 @@ int main(void)
 		KIT_TEST(a_local_cycle_is_left_to_postgresql_for_a_while),
 		KIT_TEST(a_coarse_lock_is_passed),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
+		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),
 		KIT_TEST(a_silent_node_is_left_out),
 		KIT_TEST(a_report_is_bounded),
 		KIT_TEST(any_node_can_show_the_waits),

@@ -377,6 +377,23 @@ static void choose_victims(Locks *locks, Search *s)
 	}
 }
 
+/*
+ * As on one server, a holder of a table passes the request that waits for it. That request keeps its
+ * places in the nodes' queues, and cannot finish while the holder has its first lock.
+ */
+static void pass_upgrades(LockServer *server, Search *s)
+{
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+	{
+		Vertex *vertex = &s->vertices[i];
+
+		for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
+			if (is_usable(s, &s->arcs[a], ARCS_HARD) &&
+				locks__table_pass(server, &s->graph->waits[s->arcs[a].to], &s->graph->waits[i]))
+				s->vertices[s->arcs[a].to].removed = true;
+	}
+}
+
 static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 {
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
@@ -399,6 +416,8 @@ static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 
 static void break_soft_cycles(Locks *locks, Search *s)
 {
+	LockServer *server = locks->groups[LOCKS_TABLE_GROUP]->server;
+
 	/* A hard cycle whose victim is not due yet would survive a pass or a restart. */
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
 		s->vertices[i].tried = !s->vertices[i].removed && has_path(s, i, i, ARCS_HARD, 0);
@@ -406,6 +425,8 @@ static void break_soft_cycles(Locks *locks, Search *s)
 		s->vertices[i].removed |= s->vertices[i].tried;
 	/* A request that restarts would queue behind the same waiter again, so passing comes first. */
 	break_cycles_at(locks, s, ARC_COARSE);
+	if (server != NULL)
+		pass_upgrades(server, s);
 	break_cycles_at(locks, s, ARC_PENDING);
 }
 

@@ -313,6 +313,8 @@ void locks__table_seek(TableOwner *owner, uint32_t number);
 /* `index` covers what was committed under it, or is 0. */
 void locks__table_release(Hold *hold, uint64_t index);
 void locks__table_refuse(Hold *hold);
+/* Lets a queued table lock request visit the nodes, if only that of `passed` is in its way. */
+bool locks__table_pass(LockServer *server, const LockWait *upgrade, const LockWait *passed);
 void locks__table_serve(LockServer *server, LockedTable *table);
 void locks__table_serve_all(LockServer *server);
 /* Forgets the session's tables that have no locks, no grants and, unless `all`, no recent requests. */

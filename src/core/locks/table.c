@@ -540,6 +540,35 @@ void locks__table_serve_all(LockServer *server)
 	}
 }
 
+static Hold *find_awaited_table_lock(const LockServer *server, const LockWait *wait)
+{
+	for (LockList *at = server->table_locks.prev; at != &server->table_locks; at = at->prev)
+	{
+		Hold *hold = LOCKS_ITEM(at, TableVisits, link)->hold;
+
+		if (hold->number == wait->number && locks_owner_pid(hold->owner->by_id.key) == wait->pid &&
+			hold->owner->session->channel.peer == wait->node)
+			return hold;
+	}
+	return NULL;
+}
+
+bool locks__table_pass(LockServer *server, const LockWait *upgrade, const LockWait *passed)
+{
+	Hold *want = find_awaited_table_lock(server, upgrade);
+	const Hold *held = find_awaited_table_lock(server, passed);
+	Blockers blockers = {0};
+
+	if (server->paused || want == NULL || want->held || held == NULL || !held->held ||
+		held->entry != want->entry || !blocks(held, want))
+		return false;
+	each_blocker(want, count_blocker, &blockers);
+	if (blockers.count > 1)
+		return false;
+	grant_hold(want);
+	return true;
+}
+
 static TableVisits *create_visits(Hold *hold, const LockRecord *record)
 {
 	TableVisits *visits = nd_zalloc(sizeof(TableVisits));

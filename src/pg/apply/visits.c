@@ -202,16 +202,28 @@ static bool would_block_bulk_applier(const HeldVisit *visit)
 		   table_locks_local_mode(visit->tag.locktag_field2) <= RowExclusiveLock;
 }
 
-/* Two SHARE requests do not conflict, so the pin for one must not block the other. */
+static bool owner_is_queued(const SharedVisit *shared, const LOCKTAG *tag)
+{
+	PGPROC *proc = owner_process(shared);
+	const LOCK *lock = proc != NULL ? *(LOCK *volatile *) &proc->waitLock : NULL;
+
+	return lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0;
+}
+
+/*
+ * The pin for one request must not block another that is ready. Either both are for SHARE, or the
+ * other is an upgrade that has passed. That one first takes its place ahead of the other waiters.
+ */
 static bool would_block_ready_owner(const HeldVisit *visit)
 {
 	SharedVisit other;
 
-	if (visit->mode != ShareLock)
-		return false;
 	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
-		if (held[i].finished && held[i].mode == ShareLock && read_visit(i, &other) &&
-			other.state == VISIT_COMPLETE && other.relid == visit->tag.locktag_field2)
+		if (held[i].finished && held[i].mode >= ShareLock &&
+			held[i].tag.locktag_field2 == visit->tag.locktag_field2 && read_visit(i, &other) &&
+			other.state == VISIT_COMPLETE &&
+			(!DoLockModesConflict(held[i].mode, visit->mode) ||
+			 owner_is_queued(&other, &visit->tag)))
 			return true;
 	return false;
 }
@@ -383,10 +395,23 @@ static void serve_own_node(uint32 i, const SharedVisit *shared)
 		notify_owner(shared, true, false);
 }
 
+/* The applier keeps the lock for the table's other visits, so nothing has waited for its sharers. */
+static void hand_over_sharers(const HeldVisit *ended)
+{
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (held[i].locked && held[i].tag.locktag_field2 == ended->tag.locktag_field2)
+		{
+			held[i].lent |= ended->lent;
+			held[i].shared_with_branch |= ended->shared_with_branch;
+		}
+}
+
 static void end_visit(uint32 i, const SharedVisit *shared)
 {
 	HeldVisit *visit = &held[i];
 
+	if (visit->lent || visit->shared_with_branch)
+		hand_over_sharers(visit);
 	stop_queue_worker(visit);
 	if (is_own(shared))
 		notify_owner(shared, false, visit->pinned);

@@ -236,6 +236,22 @@ static bool owner_is_behind(const Collection *c, const SharedVisit *visit,
 		   lock->holdMask == 0 && lock->waitStart > waiter->waitStart;
 }
 
+/* Such an upgrade waits only until its own request is ready (would_block_ready_owner()). */
+static bool has_passed(const Collection *c, const SharedVisit *visit,
+					   const LockInstanceData *waiter)
+{
+	if (!wait_graph_holds_conflicting(waiter, lock_shared_table_mode(visit->spec.mode)))
+		return false;
+	for (const SharedVisit *own = c->visits; own < c->visits + c->visit_count; own++)
+		if (own->id.node == nodedb_shared->self &&
+			locks_owner_pid(own->id.owner) == (uint32) waiter->pid &&
+			(own->state == VISIT_ACTIVE || own->state == VISIT_COMPLETE) &&
+			is_on_table(waiter, own) &&
+			lock_shared_table_mode(own->spec.mode) == waiter->waitLockMode)
+			return true;
+	return false;
+}
+
 /* Returns the table's hash if some visit has it, and otherwise 0. */
 static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *waiter)
 {
@@ -248,7 +264,8 @@ static uint64 add_edges_to_visits(const Collection *c, const LockInstanceData *w
 		if (!is_on_table(waiter, visit))
 			continue;
 		table = visit->spec.table;
-		if (visit_blocks(visit, waiter) && !owner_is_behind(c, visit, waiter))
+		if (visit_blocks(visit, waiter) && !owner_is_behind(c, visit, waiter) &&
+			!has_passed(c, visit, waiter))
 			add_edge((LockEdge){.waiter_node = nodedb_shared->self,
 								.waiter_pid = (uint32) waiter->leaderPid,
 								.blocker_node = visit->id.node,

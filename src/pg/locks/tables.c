@@ -25,6 +25,7 @@
 #include "util/subtransaction.h"
 #include "wait.h"
 
+#include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/inval.h"
@@ -95,7 +96,6 @@ static bool describe_request(TableRequest *request)
 							   .flags = request->wait == TABLE_LOCK_NOWAIT ? LOCKS_NOWAIT : 0};
 	strlcpy(request->note.schema, schema_name, NAMEDATALEN);
 	strlcpy(request->note.name, name, NAMEDATALEN);
-	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
 	request->note.database = databases_current_id();
 	request->note.group = placement_group(request->relid);
 	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
@@ -168,6 +168,22 @@ static bool try_to_finish(TableRequest *request)
 	return false;
 }
 
+/* An upgrade that has passed the request can give the name to a table that the nodes have not locked. */
+static bool name_has_moved(const TableRequest *request)
+{
+	Oid named =
+		get_relname_relid(request->note.name, get_namespace_oid(request->note.schema, true));
+	SharedVisit visit;
+
+	if (named == request->relid || !OidIsValid(named))
+		return false;
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (lock_shared_visit(i, &visit) && visit.id.node == nodedb_shared->self &&
+			visit.id.owner == lock_owner_id() && visit.id.number == request->number)
+			return OidIsValid(visit.relid) && visit.relid != named;
+	return false;
+}
+
 /* The table's other strong lock is visible here too. Waiting for it shows in pg_blocking_pids(). */
 static void wait_behind_holder(const TableRequest *request)
 {
@@ -215,7 +231,12 @@ static bool advance_request(TableRequest *request)
 	if (lock_waiting_take_verdict(LOCKS_RESTART))
 		return true;
 	if (try_to_finish(request))
-		return request->locked = true;
+	{
+		request->locked = !name_has_moved(request);
+		if (!request->locked)
+			UnlockRelationOid(request->relid, request->local_mode);
+		return true;
+	}
 	if (request->wait == TABLE_LOCK_POLITE && result == LOCKS_QUEUED &&
 		TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(), POLITE_ATTEMPT_MS))
 		return true;
@@ -229,6 +250,7 @@ static void make_attempt(void *arg)
 	TableRequest *request = arg;
 
 	request->began = request->answered = GetCurrentTimestamp();
+	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
 	lock_events_slot()->note = request->note;
 	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec, false);
 	lock_events_wake_worker();
