@@ -320,6 +320,53 @@ def a_writer_passes_the_share_request_that_waits_for_it(c):
 
 
 @test
+def an_upgrade_keeps_the_order_of_the_waiters(c):
+    """If the last writer went first, it would deadlock with the upgrade."""
+    make_counters(c, "upgraded")
+    for first, last in ((1, 1), (1, 2), (2, 1), (2, 2), (2, 3)):
+        with Sessions(c) as s:
+            holder, locker = s.on(1, "BEGIN; UPDATE upgraded SET n = 1"), s.on(first, "BEGIN")
+            writer = s.on(last)
+            locker.wait_for(holder, "LOCK upgraded; COMMIT")
+            poll("the request to block writers", lambda: c.value(
+                last, "SELECT true FROM pg_locks WHERE relation = 'upgraded'::regclass"
+                      " AND mode = 'AccessExclusiveLock'"))
+            writer.wait_for(locker, "UPDATE upgraded SET n = 2")
+            holder.run("LOCK upgraded IN EXCLUSIVE MODE; LOCK upgraded; COMMIT")
+            equal((locker.outcome(), writer.outcome()), ("ok", "ok"), f"nodes {first} and {last}")
+
+
+@test
+def a_passed_request_locks_the_table_that_has_the_name_afterwards(c):
+    make_counters(c, "swapped")
+    for node in (1, 2):
+        with Sessions(c) as s:
+            holder, locker = s.on(1, "BEGIN; TABLE swapped"), s.on(node, "BEGIN")
+            locker.wait_for(holder, "LOCK swapped")
+            holder.run(f"ALTER TABLE swapped RENAME TO old{node}; CREATE TABLE swapped (); COMMIT")
+            equal(locker.outcome(), "ok")
+            fails("55P03", s.on(3, "BEGIN").run, "LOCK swapped IN ACCESS SHARE MODE NOWAIT")
+
+
+@test
+def a_duplicate_fails_without_waiting_for_the_other_values(c):
+    c.execute(1, """
+        CREATE TABLE logins (id int PRIMARY KEY, name text, mail text);
+        CREATE UNIQUE INDEX ON logins (lower(name)); CREATE UNIQUE INDEX ON logins (mail);
+        INSERT INTO logins VALUES (1, 'a', 'a'), (2, 'b', 'b'), (3, 'c', 'c')""")
+    with Sessions(c) as s:
+        holder, user = s.on(1, "BEGIN; INSERT INTO logins VALUES (9, 'z', 'z')"), s.on(2)
+        for sql in ("INSERT INTO logins VALUES (1, 'y', 'z')",
+                    "INSERT INTO logins VALUES (8, 'A', 'z')"):
+            fails("23505", user.run, sql)
+        deleter = s.on(2, "BEGIN; DELETE FROM logins WHERE id = 3")
+        user.wait_for(holder, "INSERT INTO logins VALUES (3, 'y', 'z')")
+        deleter.run("COMMIT")
+        holder.run("ROLLBACK")
+        equal(user.outcome(), "ok")
+
+
+@test
 def a_writer_passes_several_share_requests(c):
     make_counters(c, "popular")
     share = "LOCK popular IN SHARE MODE; COMMIT"
@@ -473,11 +520,13 @@ def without_row_locks_nothing_waits(c):
 @test
 def a_user_without_the_privilege_locks_nothing(c):
     make_counters(c, "guarded")
-    c.execute(1, "CREATE ROLE stranger")
+    c.execute(1, """
+        CREATE ROLE stranger; CREATE TABLE busy (); GRANT ALL ON busy TO stranger;
+        CREATE VIEW joined AS SELECT FROM guarded, busy; ALTER VIEW joined OWNER TO stranger""")
     with Sessions(c) as s:
-        s.on(1, "BEGIN; SELECT FROM guarded")
+        s.on(1, "BEGIN; SELECT FROM guarded, busy")
         for command in ("TRUNCATE guarded", "LOCK guarded", "ALTER TABLE guarded ADD x int",
-                        "DROP TABLE guarded", "CREATE INDEX ON guarded (n)"):
+                        "DROP TABLE guarded", "CREATE INDEX ON guarded (n)", "LOCK joined"):
             fails("42501", s.on(2, "BEGIN; SET ROLE stranger").run, command)
 
 

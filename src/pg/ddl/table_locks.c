@@ -308,14 +308,20 @@ static void lock_replicated(const LockStmt *stmt, Oid relid)
 							   stmt->nowait ? TABLE_LOCK_NOWAIT : TABLE_LOCK_QUEUE);
 }
 
+static bool is_lockable(Oid relid)
+{
+	char relkind = get_rel_relkind(relid);
+
+	return relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE ||
+		   relkind == RELKIND_VIEW;
+}
+
 /* As PostgreSQL's LockTableAclCheck() for the strong modes. */
 static bool may_lock(Oid relid, Oid role)
 {
-	char relkind = get_rel_relkind(relid);
 	bool missing = false;
 
-	return (relkind == RELKIND_RELATION || relkind == RELKIND_PARTITIONED_TABLE ||
-			relkind == RELKIND_VIEW) &&
+	return is_lockable(relid) &&
 		   pg_class_aclcheck_ext(relid, role, ACL_MAINTAIN | ACL_UPDATE | ACL_DELETE | ACL_TRUNCATE,
 								 &missing) == ACLCHECK_OK;
 }
@@ -327,7 +333,7 @@ typedef struct ViewLocking
 	List *views; /* the enclosing ones */
 } ViewLocking;
 
-static void lock_parts(const ViewLocking *locking, Oid relid, bool with_children);
+static bool lock_parts(const ViewLocking *locking, Oid relid, bool with_children);
 
 /* Follows PostgreSQL's LockViewRecurse(), whose local locks must not come first (locks/tables.c). */
 static bool lock_tables_of_query(Node *node, ViewLocking *locking)
@@ -342,19 +348,23 @@ static bool lock_tables_of_query(Node *node, ViewLocking *locking)
 	{
 		const RangeTblEntry *table = lfirst(cell);
 
-		if (list_member_oid(locking->views, table->relid) || !may_lock(table->relid, locking->role))
+		if (list_member_oid(locking->views, table->relid) || !is_lockable(table->relid))
 			continue;
+		if (!may_lock(table->relid, locking->role))
+			return true;
 		lock_replicated(locking->stmt, table->relid);
-		lock_parts(locking, table->relid, table->inh);
+		if (!lock_parts(locking, table->relid, table->inh))
+			return true;
 	}
 	return query_tree_walker((Query *) node, lock_tables_of_query, locking, QTW_IGNORE_JOINALIASES);
 }
 
-/* Locks the children of a table, or the tables of a view. */
-static void lock_parts(const ViewLocking *locking, Oid relid, bool with_children)
+/* Locks the children of a table, or the tables of a view. Returns false at a missing privilege. */
+static bool lock_parts(const ViewLocking *locking, Oid relid, bool with_children)
 {
 	ViewLocking inner = {locking->stmt, .views = lappend_oid(list_copy(locking->views), relid)};
 	Relation view;
+	bool is_refused;
 	ListCell *cell;
 
 	foreach (cell, with_children ? find_all_inheritors(relid, NoLock, NULL) : NIL)
@@ -362,10 +372,11 @@ static void lock_parts(const ViewLocking *locking, Oid relid, bool with_children
 	if (get_rel_relkind(relid) != RELKIND_VIEW ||
 		(locking->stmt->nowait && !ConditionalLockRelationOid(relid, locking->stmt->mode)) ||
 		(view = try_table_open(relid, locking->stmt->mode)) == NULL)
-		return;
+		return true;
 	inner.role = RelationHasSecurityInvoker(view) ? GetUserId() : view->rd_rel->relowner;
-	(void) lock_tables_of_query(copyObjectImpl(get_view_query(view)), &inner);
+	is_refused = lock_tables_of_query(copyObjectImpl(get_view_query(view)), &inner);
 	table_close(view, NoLock);
+	return !is_refused;
 }
 
 /* Returns false if PostgreSQL is going to refuse the name. */
@@ -382,9 +393,7 @@ static bool lock_named_table(const LockStmt *stmt, RangeVar *name)
 		lock_replicated(stmt, relid);
 		locked = relid;
 	}
-	if (OidIsValid(relid))
-		lock_parts(&(ViewLocking){stmt}, relid, name->inh);
-	return OidIsValid(relid);
+	return OidIsValid(relid) && lock_parts(&(ViewLocking){stmt}, relid, name->inh);
 }
 
 static void await_ended_holders(const LockStmt *stmt, RangeVar *name)

@@ -15,6 +15,7 @@
 #include "rows.h"
 
 #include "acquire.h"
+#include "duplicates.h"
 #include "events.h"
 #include "exclusion.h"
 #include "waiting.h"
@@ -66,7 +67,9 @@ typedef struct RowCall
 	MemoryContext caller;
 	Datum *values; /* of the existing version; NULL: there is none */
 	bool *nulls;
-	bool current; /* no committed transaction, nor this one, has replaced that version */
+	bool current;		  /* no committed transaction, nor this one, has replaced that version */
+	bool duplicate_fails; /* with 23505; not in an update, whose new row can still change */
+	List *added_to;		  /* if so, the OIDs of the indexes whose new values are locked */
 } RowCall;
 
 static MemoryContext scratch;
@@ -313,9 +316,10 @@ static bool lock_if_current(RowCall *call, ItemPointer tid, LockTupleMode mode)
 
 /* ---- values ---- */
 
-static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
+static bool acquire_value(Relation rel, NdGroupId group, const LockSpec *spec,
+						  LockWaitPolicy policy)
 {
-	LockWanted wanted = {.rel = rel, .group = group, .spec = *spec};
+	LockWanted wanted = {.rel = rel, .group = group, .spec = *spec, .policy = policy};
 	uint32 number;
 
 	if (provisional.row_requested)
@@ -323,7 +327,26 @@ static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 	if (provisional.first_value == 0)
 		provisional.first_value = lock_owner_next_number();
 	lock_waiting_note_row(spec);
-	(void) lock_acquire(&wanted, &number);
+	return lock_acquire(&wanted, &number);
+}
+
+static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
+{
+	(void) acquire_value(rel, group, spec, LockWaitBlock);
+}
+
+/* PostgreSQL inserts into the indexes in the order of their OIDs. */
+static void lock_new_value(const RowCall *call, Oid index, const LockSpec *spec,
+						   TupleTableSlot *row)
+{
+	ListCell *cell;
+
+	if (call->added_to != NIL && acquire_value(call->rel, call->entry->group, spec, LockWaitError))
+		return;
+	foreach (cell, call->added_to)
+		if (lfirst_oid(cell) < index)
+			duplicates_check(call->rel, lfirst_oid(cell), row);
+	lock_value(call->rel, call->entry->group, spec);
 }
 
 /* The lock in group 1 then keeps the writers of one shard apart too. */
@@ -337,7 +360,7 @@ static bool is_locked_globally(Relation rel, const KeyIndex *index)
 	return false;
 }
 
-static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableSlot *next)
+static void lock_unique_values(RowCall *call, KeyIndex *index, TupleTableSlot *next)
 {
 	LockSpec old = {.table = call->entry->hash, .mode = LOCKS_VALUE};
 	LockSpec new = old;
@@ -360,7 +383,9 @@ static void lock_unique_values(const RowCall *call, KeyIndex *index, TupleTableS
 	if (had)
 		lock_value(call->rel, call->entry->group, &old);
 	if (has)
-		lock_value(call->rel, call->entry->group, &new);
+		lock_new_value(call, index->indexoid, &new, next);
+	if (has && call->duplicate_fails && !index->deferrable)
+		call->added_to = lappend_oid(call->added_to, index->indexoid);
 }
 
 /* No heap orders the writers of different shards, so the sessions of one node exclude each other. */
@@ -389,7 +414,7 @@ static void lock_global_values(const RowCall *call, const ShardKey *part, TupleT
 }
 
 /* `next` is NULL for a deletion. Unless `keys_change`, plain columns keep their values. */
-static void lock_values(const RowCall *call, TupleTableSlot *next, bool keys_change)
+static void lock_values(RowCall *call, TupleTableSlot *next, bool keys_change)
 {
 	const RelationInfo *info = call->info;
 	List *ranges = NIL;
@@ -444,7 +469,7 @@ void row_locks_value_found(void)
 
 /* ---- changes ---- */
 
-void row_locks_before_insert(Relation rel, TupleTableSlot *row)
+void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_fails)
 {
 	RowCall call;
 
@@ -454,6 +479,7 @@ void row_locks_before_insert(Relation rel, TupleTableSlot *row)
 	slot_getallattrs(row);
 	begin_call(&call, rel);
 	provisional.searches_value = false;
+	call.duplicate_fails = duplicate_fails && !IsolationIsSerializable();
 	lock_values(&call, row, true);
 	end_call(&call);
 }

@@ -11,7 +11,8 @@
 #include "access/tableam.h"
 #include "executor/execdesc.h"
 
-extern void row_locks_before_insert(Relation rel, TupleTableSlot *row);
+/* If `duplicate_fails`, it may raise the 23505 that would follow the insertion. */
+extern void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_fails);
 extern void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row);
 extern void row_locks_before_delete(Relation rel, ItemPointer tid);
 /* For exactly this version. Returns false if it is busy and the policy forbids waiting. */

@@ -86,7 +86,7 @@ static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
 {
 	for (int i = 0; i < n_slots; i++)
 	{
-		row_locks_before_insert(rel, slots[i]);
+		row_locks_before_insert(rel, slots[i], n_slots == 1);
 		row_locks_after(TM_Ok);
 	}
 }
@@ -114,7 +114,7 @@ void tableam_tuple_insert_speculative(Relation rel, TupleTableSlot *slot, Comman
 {
 	arbiters_before_insert(rel, cid);
 	if (captures_new_version(rel))
-		row_locks_before_insert(rel, slot);
+		row_locks_before_insert(rel, slot, false);
 	row_storage_of(rel)->tuple_insert_speculative(rel, slot, cid, options, bistate, token);
 	direct_heap_note(rel, 1);
 }

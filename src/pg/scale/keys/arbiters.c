@@ -159,23 +159,6 @@ void arbiters_before_insert(Relation rel, CommandId command)
 
 /* ---- the existing row ---- */
 
-static bool fetch_by_value(Relation shard, Oid index_oid, const Value *value, TupleTableSlot *row)
-{
-	Relation index = index_open(index_oid, AccessShareLock);
-	int width = IndexRelationGetNumberOfKeyAttributes(index);
-	IndexScanDesc scan = pg_index_beginscan(shard, index, SnapshotSelf, width);
-	ScanKeyData keys[INDEX_MAX_KEYS];
-	bool found;
-
-	for (int i = 0; i < width; i++)
-		index_init_equality_key(&keys[i], index, i, value->values[i], value->nulls[i]);
-	index_rescan(scan, keys, width, NULL, 0);
-	found = index_getnext_slot(scan, ForwardScanDirection, row);
-	index_endscan(scan);
-	index_close(index, NoLock);
-	return found;
-}
-
 /* Returns false if another transaction has changed the row. */
 static bool lock_and_divert(Upsert *upsert, const Target *target, Relation shard,
 							TupleTableSlot *row)
@@ -239,7 +222,8 @@ static bool use_existing_row(Upsert *upsert, const Target *target, const KeySear
 	shard = table_open(search->key->shards[position], RowExclusiveLock);
 	row = table_slot_create(shard, NULL);
 	is_used = !search->key->is_outdated &&
-			  fetch_by_value(shard, search->key->shard_indexes[position], value, row);
+			  index_fetch_by_value(shard, search->key->shard_indexes[position], value->values,
+								   value->nulls, row);
 	if (is_used && upsert->updates)
 		is_used = lock_and_divert(upsert, target, shard, row);
 	else if (is_used)

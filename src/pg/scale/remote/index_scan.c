@@ -217,18 +217,39 @@ bool index_has_duplicate(Relation rel, Relation index, const Datum *values, cons
 	return found == 2;
 }
 
-void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls)
+bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values, const bool *nulls,
+						  TupleTableSlot *row)
 {
-	char *key;
+	Relation index = index_open(index_oid, AccessShareLock);
+	int width = IndexRelationGetNumberOfKeyAttributes(index);
+	IndexScanDesc scan = pg_index_beginscan(rel, index, SnapshotSelf, width);
+	ScanKeyData keys[INDEX_MAX_KEYS];
+	bool found;
 
-	if (!index_has_duplicate(rel, index, values, nulls))
-		return;
-	key = BuildIndexValueDescription(index, values, nulls);
+	for (int i = 0; i < width; i++)
+		index_init_equality_key(&keys[i], index, i, values[i], nulls[i]);
+	index_rescan(scan, keys, width, NULL, 0);
+	found = index_getnext_slot(scan, ForwardScanDirection, row);
+	index_endscan(scan);
+	index_close(index, NoLock);
+	return found;
+}
+
+void index_raise_duplicate(Relation rel, Relation index, Datum *values, bool *nulls)
+{
+	char *key = BuildIndexValueDescription(index, values, nulls);
+
 	ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
 					errmsg("duplicate key value violates unique constraint \"%s\"",
 						   RelationGetRelationName(index)),
 					key != NULL ? errdetail("Key %s already exists.", key) : 0,
 					errtableconstraint(rel, RelationGetRelationName(index))));
+}
+
+void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls)
+{
+	if (index_has_duplicate(rel, index, values, nulls))
+		index_raise_duplicate(rel, index, values, nulls);
 }
 
 static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer tid, Relation rel,

@@ -99,6 +99,11 @@ extern void index_init_equality_key(ScanKey key, Relation index, int column, Dat
 /* Whether two rows have these index values. This waits for their writers. */
 extern bool index_has_duplicate(Relation rel, Relation index, const Datum *values,
 								const bool *nulls);
+/* Fetch a row that has these values in a B-tree, and is committed or this transaction's own. */
+extern bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values,
+								 const bool *nulls, TupleTableSlot *row);
+pg_noreturn extern void index_raise_duplicate(Relation rel, Relation index, Datum *values,
+											  bool *nulls);
 /* Raise 23505 if a stored row with these index values has a duplicate. */
 extern void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls);
 /* Whether a row that was just stored may have a duplicate in this index (modify.c). */
