@@ -82,11 +82,11 @@ static void release_old(HeapTuple old, Buffer buffer)
 		heap_freetuple(old);
 }
 
-static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots)
+static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots, bool duplicate_fails)
 {
 	for (int i = 0; i < n_slots; i++)
 	{
-		row_locks_before_insert(rel, slots[i], n_slots == 1);
+		row_locks_before_insert(rel, slots[i], duplicate_fails);
 		row_locks_after(TM_Ok);
 	}
 }
@@ -102,7 +102,7 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 	bool		captures = captures_new_version(rel);
 
 	if (captures)
-		lock_new_rows(rel, &slot, 1);
+		lock_new_rows(rel, &slot, 1, true);
 	row_storage_of(rel)->tuple_insert(rel, slot, cid, options, bistate);
 	direct_heap_note(rel, 1);
 	if (captures)
@@ -136,7 +136,7 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 	bool		captures = captures_new_version(rel);
 
 	if (captures)
-		lock_new_rows(rel, slots, n_slots);
+		lock_new_rows(rel, slots, n_slots, false);	/* COPY would report a later line */
 	row_storage_of(rel)->multi_insert(rel, slots, n_slots, cid, options, bistate);
 	direct_heap_note(rel, n_slots);
 	if (captures)
