@@ -7,6 +7,8 @@ order two transactions shows as 40001.
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
 from lock_sessions import Load, Sessions
+from scenario import release, stop_applier
+from unprepared import unprepared
 
 BRANCHES_MAX = 4
 setup(nodes=3, factor=2, init_options="data_groups => 2",
@@ -278,6 +280,43 @@ def idle_branches_give_way_to_another_database_and_to_its_drop(c):
     equal(c.value(REMOTE, "UPDATE t SET n = n + 1 RETURNING n", database="other"), "2")
     c.execute(1, "DROP DATABASE other")
     equal(c.value(REMOTE, "SELECT count(*) FROM home"), "3")
+
+
+@test
+def a_commit_finds_a_rename_that_only_its_replica_has_applied(c):
+    replicas.place(c, GROUP, [1, 2])
+    lead_from(c, 1)
+    c.execute(1, "CREATE DATABASE live TEMPLATE template0")
+    c.execute(1, f"CREATE TABLE t (n int); SELECT nodedb.place_table('t', {GROUP})",
+              database="live")
+
+    def has_applied_rename(node):
+        for event in "apply-read", "run-read":
+            release(c, node, event)
+        return c.execute(node, "SELECT FROM pg_database WHERE datname = 'former'",
+                         consistency="local")
+
+    with unprepared(c, 1), c.connect(1) as renamer:
+        renamer.execute("SET nodedb.schema_wait = 0; BEGIN; ALTER DATABASE live RENAME TO former")
+        with c.connect(REMOTE, database="live") as writer:
+            writer.execute("INSERT INTO t VALUES (1)")
+            writer.execute("BEGIN; INSERT INTO t VALUES (2); TABLE t")
+            stop_applier(c, REMOTE, "apply-read,run-read")
+            try:
+                renamer.execute("COMMIT")
+                poll("the other replica", lambda: has_applied_rename(2))
+                poll("a base that COMMIT renews", lambda: c.execute(
+                    REMOTE, "SELECT FROM pg_stat_get_activity($1)"
+                    " WHERE state_change < now() - interval '100ms'", writer.pid,
+                    consistency="local"))
+                fails("57P03", writer.execute, "SET nodedb.commit_timeout = 1000; COMMIT")
+            finally:
+                c.execute(REMOTE, "ALTER SYSTEM RESET nodedb.stop_at", consistency="local")
+                c.execute(REMOTE, "SELECT pg_reload_conf()", consistency="local")
+                poll("the client's node", lambda: has_applied_rename(REMOTE))
+            fails("57P01", writer.execute, "INSERT INTO t VALUES (2)")
+    equal(c.value(1, "SELECT sum(n) FROM t", database="former"), "1")
+    c.execute(1, "DROP DATABASE former")
 
 
 @long_test

@@ -21,6 +21,7 @@
 #include "placement.h"
 #include "read_internal.h"
 #include "reference.h"
+#include "renamed_database.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "state/replica/routes.h"
@@ -192,7 +193,8 @@ static void take_branch_base(const TxnPart *part)
 	remote->base = reference_take_base(part->group);
 	remote->has_base = remote->from_branch = true;
 	/* This node's catalogs must show the schema changes that the base covers. */
-	if (value_names_are_used())
+	if (value_names_are_used() ||
+		(renamed_database_is_possible() && remote_base_has_newer_schema(part->group)))
 		wait_watermark(PLACEMENT_DEFAULT, remote_default_group_index(part->group),
 					   nodedb_commit_timeout);
 }

@@ -15,14 +15,14 @@
 #include "utils/snapmgr.h"
 
 /* Workers connect by OID, and the home database cannot be renamed. */
-static bool depends_on_name(void)
+bool renamed_database_is_possible(void)
 {
 	return MyProcPort != NULL && !databases_current_is_home();
 }
 
 void renamed_database_take_key(void)
 {
-	if (depends_on_name())
+	if (renamed_database_is_possible())
 		value_names_use_database(MyProcPort->database_name);
 }
 
@@ -31,7 +31,7 @@ void renamed_database_check(void)
 	static SchemaVersion checked;
 	SchemaVersion version;
 
-	if (!depends_on_name() || schema_version_is_behind(&checked) == 0)
+	if (!renamed_database_is_possible() || schema_version_is_behind(&checked) == 0)
 		return;
 	version = schema_version_get();
 	/* This uses no cache, because a commit advances the watermark before it sends invalidations. */

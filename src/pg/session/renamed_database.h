@@ -11,6 +11,8 @@
 
 #include "compat.h"
 
+/* Whether a rename can affect this session. */
+extern bool renamed_database_is_possible(void);
 /* Call this before the parts of a writing transaction are made. */
 extern void renamed_database_take_key(void);
 /* Raise FATAL with 57P01 if this node has applied a rename. */

@@ -14,6 +14,7 @@
 #include "schema.h"
 #include "view.h"
 
+#include "state/member/cluster_version.h"
 #include "state/member/damage.h"
 #include "locks/waiting.h"
 #include "scale/moves/moves.h"
@@ -215,6 +216,8 @@ static void sample_base(NdGroupId group)
 	status_index = nodedb_watermark(group);
 	default_index = nodedb_watermark(PLACEMENT_DEFAULT);
 	SpinLockRelease(&nodedb_shared->watermark_lock);
+	if (schema_version_is_behind(&branch_request.schema) != 0 && cluster_runs_0_7())
+		default_index |= WATERMARK_NEWER_SCHEMA;
 }
 
 static void serve_request(StringInfo request, StringInfo reply)

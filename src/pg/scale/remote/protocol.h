@@ -53,6 +53,9 @@ typedef enum RemoteStatus
 	REMOTE_OLD_SCHEMA = 3 /* nothing was done: apply group 1 up to the index, and ask again */
 } RemoteStatus;
 
+/* A flag in that watermark, only if cluster_runs_0_7(): the coordinator lacks a schema change. */
+#define WATERMARK_NEWER_SCHEMA (UINT64CONST(1) << 63)
+
 /* The first byte of a request to REMOTE_SERVICE_STORAGE. The table's name follows. */
 typedef enum StorageOp
 {

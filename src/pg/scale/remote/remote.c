@@ -1136,7 +1136,12 @@ uint64 remote_base(NdGroupId group)
 
 uint64 remote_default_group_index(NdGroupId group)
 {
-	return place_of(group)->default_index;
+	return place_of(group)->default_index & ~WATERMARK_NEWER_SCHEMA;
+}
+
+bool remote_base_has_newer_schema(NdGroupId group)
+{
+	return (place_of(group)->default_index & WATERMARK_NEWER_SCHEMA) != 0;
 }
 
 uint32 remote_honoured_strikes(NdGroupId group)

@@ -64,6 +64,8 @@ extern void remote_note_commit(NdGroupId group, uint64 index);
 extern uint64 remote_base(NdGroupId group);
 /* How far the node that supplied that base had applied group 1 at that moment. */
 extern uint64 remote_default_group_index(NdGroupId group);
+/* Whether that base may cover a schema change that this node lacked when it sent the request. */
+extern bool remote_base_has_newer_schema(NdGroupId group);
 /* How many decisions to void an entry the node that supplied that base had honored (voided.h). */
 extern uint32 remote_honoured_strikes(NdGroupId group);
 /*
