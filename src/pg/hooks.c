@@ -274,6 +274,7 @@ static void inner_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOpt
 static void outer_after_parse(ParseState *state, Query *query, JumbleState *jumble)
 {
 	adoption_after_parse(); /* applies stored settings that have changed since the login */
+	named_shards_after_parse(state, query); /* refuses a name that means a shard by accident */
 	if (later.after_parse != NULL)
 		later.after_parse(state, query, jumble);
 }

@@ -853,6 +853,38 @@ def a_hidden_shard_is_not_taken_for_another_object(c):
 
 
 @test
+def a_hidden_shard_does_not_shadow_a_table(c):
+    rows = "CREATE TABLE doc AS SELECT t FROM generate_series(1, 30) t"
+    with schema(c, "front", rows) as p, schema(c, "middle", rows) as tenant:
+        p.shard("doc")
+        tenant.shard("doc")
+        p.run("CREATE SCHEMA back CREATE TABLE doc_1 (t int)",
+              "SET search_path = front, middle, back")
+        for command in ("TABLE doc_1", "TRUNCATE DOC_1", 'DELETE FROM "doc_1"', "LOCK doc_1",
+                        "INSERT INTO doc_1 TABLE back.doc_1", "COPY doc_1 TO STDOUT",
+                        "WITH d AS (UPDATE doc_1 SET t = t) SELECT", "SELECT EXISTS (TABLE doc_1)",
+                        "DO 'BEGIN DELETE FROM doc_1; END'", "EXPLAIN ANALYZE DELETE FROM doc_1",
+                        "CREATE VIEW v AS TABLE doc_1", "CREATE TABLE v AS TABLE doc_1",
+                        "CREATE TABLE v (LIKE doc_1)", "CREATE INDEX ON doc_1 (t)",
+                        "ALTER TABLE doc_1 ADD CHECK (t > 0)", "ALTER TABLE doc_1 RENAME TO v",
+                        "GRANT ALL ON doc, doc_1 TO reader", "COMMENT ON COLUMN doc_1.t IS 'x'",
+                        "CREATE POLICY v ON doc USING (t IN (TABLE doc_1))",
+                        "ANALYZE doc_1", "SELECT 'doc_1'::regclass", "DROP TABLE doc, doc_1",
+                        "CREATE FUNCTION f() RETURNS void BEGIN ATOMIC DELETE FROM doc_1; END"):
+            fails("42P09", p.sharded.execute, command)
+        p.sharded.execute("TABLE doc_0; SELECT doc_1.t FROM front.doc_1; ANALYZE front.doc_1;"
+                          " SET LOCAL nodedb.show_shards = on; TABLE doc_1")
+        p.run("TRUNCATE back.doc_1", "SELECT t AS doc_1 FROM doc", "CREATE INDEX ON doc (t)",
+              "CREATE UNIQUE INDEX CONCURRENTLY ON doc (t)", "ANALYZE doc",
+              "CREATE TABLE v (doc_1 int REFERENCES doc (t))", "DROP SCHEMA back CASCADE")
+        tenant.sharded.execute("DO 'BEGIN CREATE TABLE doc_1 (t int);"
+                               " EXCEPTION WHEN duplicate_table THEN END'")
+        for command in "TRUNCATE doc_1", "DELETE FROM middle.doc_1":
+            fails("42809", tenant.sharded.execute, command)
+        tenant.run("CREATE INDEX CONCURRENTLY ON doc (t)", "TABLE doc", "TRUNCATE doc")
+
+
+@test
 def restoring_a_namesake_leaves_a_shard_alone(c):
     with schema(c, "clash", "CREATE TABLE doc AS SELECT t FROM generate_series(1, 30) t") as p:
         p.shard("doc")

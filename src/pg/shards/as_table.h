@@ -7,6 +7,8 @@
 #include "hooks.h"
 #include "util/function_calls.h"
 
+#include "parser/parse_node.h"
+
 /* ---- listing.c ---- */
 
 /* Hide the shards from a query on pg_class or pg_constraint, if it is a listing. */
@@ -44,6 +46,9 @@ extern List *named_shards_find_tables(const UtilityCall *call);
 extern void named_shards_warn(const List *tables);
 /* Raises an error if the command would drop a hidden shard, or take one for another object. */
 extern void named_shards_refuse_accident(const Node *stmt);
+/* Both raise an error if a name resolves to a hidden shard, but probably means another relation. */
+extern void named_shards_after_parse(ParseState *state, Query *query);
+extern void named_shards_check_command(const UtilityCall *call);
 /* Raises an error if this session's restore has tried to create a table with this shard's name. */
 extern void named_shards_refuse_namesake(Oid relid);
 /* Whether a restore drops a hidden shard. The caller skips that, so the shard goes with its table. */

@@ -5,7 +5,7 @@
  * (dump.c), which changes how pg_restore selects its rows, so the command warns of that. The
  * exceptions are commands that probably mean another object, whose name a hidden shard has taken.
  *
- * Invariant: a command's text only decides about the warning. The catalogs decide about the dump.
+ * Invariant: the catalogs decide about the dump, never a command's text.
  */
 #include "as_table.h"
 
@@ -21,12 +21,15 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
 #include "parser/scansup.h"
+#include "tcop/tcopprot.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
-/* The shards whose names this session's restore has wanted for its own tables. */
+/* The shards whose names this session has wanted for its own tables. */
 static List *namesakes = NIL;
 
 static Oid table_of(Oid relid)
@@ -150,10 +153,11 @@ static const RangeVar *restored_table(const Node *stmt)
 	}
 }
 
-/* A restore continues after CREATE TABLE has failed, and would load its rows into the shard. */
-static void check_restored_table(const Node *stmt)
+/* A script may continue after CREATE TABLE has failed, and would load its rows into the shard. */
+static void check_created_table(const Node *stmt)
 {
-	Oid existing = IsA(stmt, CreateStmt) && !((const CreateStmt *) stmt)->if_not_exists
+	Oid existing = IsA(stmt, CreateStmt) && !((const CreateStmt *) stmt)->if_not_exists &&
+						   (((const CreateStmt *) stmt)->partbound == NULL || restore_is_running())
 					   ? find_namesake(true, ((const CreateStmt *) stmt)->relation)
 					   : InvalidOid;
 
@@ -177,8 +181,7 @@ void named_shards_refuse_accident(const Node *stmt)
 		(GetCommandLogLevel((Node *) stmt) != LOGSTMT_DDL && !IsA(stmt, CopyStmt)) ||
 		!shard_tree_is_supported())
 		return;
-	if (restore_is_running())
-		check_restored_table(stmt);
+	check_created_table(stmt);
 	existing = find_existing(stmt);
 	if (shard_tree_is_shard(table_of(existing)))
 		refuse_name(IsA(stmt, RenameStmt) || IsA(stmt, AlterObjectSchemaStmt)
@@ -303,6 +306,252 @@ void named_shards_warn(const List *tables)
 					 errdetail("To restore its rows, pg_restore -t must also name the shards."),
 					 errhint("To avoid this, undo the change and apply it to the table instead.")));
 	}
+}
+
+/* ---- names that may mean another relation ---- */
+
+static bool checks_names(void)
+{
+	return MyBackendType == B_BACKEND && !nodedb_show_shards;
+}
+
+/* What the name would mean if there were no shards, or InvalidOid. */
+static Oid find_shadowed(const char *name)
+{
+	ListCell *cell;
+
+	foreach (cell, fetch_search_path(true))
+	{
+		Oid relid = get_relname_relid(name, lfirst_oid(cell));
+
+		if (OidIsValid(relid) && !shard_tree_is_shard(table_of(relid)))
+			return relid;
+	}
+	return InvalidOid;
+}
+
+/* This is much cheaper than shard_tree_is_shard(), which reads all partitions. */
+static bool has_namesake(Oid relid)
+{
+	ListCell *cell;
+
+	if (!get_rel_relispartition(relid))
+		return false;
+	foreach (cell, fetch_search_path(false))
+		if (lfirst_oid(cell) != get_rel_namespace(relid) &&
+			OidIsValid(get_relname_relid(get_rel_name(relid), lfirst_oid(cell))))
+			return true;
+	return list_member_oid(namesakes, relid);
+}
+
+/* The statements that PostgreSQL and nodedb generate for a shard have qualified names. */
+static void check_meaning(Oid relid, bool is_qualified, bool is_from_client)
+{
+	Oid shadowed;
+
+	if (!has_namesake(relid) || !shard_tree_is_shard(table_of(relid)) || !shard_tree_is_supported())
+		return;
+	if (list_member_oid(namesakes, relid) && (!is_qualified || is_from_client) &&
+		!restore_is_running())
+		refuse_name(ERRCODE_WRONG_OBJECT_TYPE, relid);
+	if (is_qualified || !RelationIsVisible(relid))
+		return;
+	shadowed = find_shadowed(get_rel_name(relid));
+	if (OidIsValid(shadowed))
+		ereport(ERROR, (errcode(ERRCODE_AMBIGUOUS_ALIAS),
+						errmsg("relation name \"%s\" is ambiguous", get_rel_name(relid)),
+						errdetail("A hidden part of sharded table \"%s\" in schema \"%s\" precedes "
+								  "the relation in schema \"%s\".",
+								  shard_tree_application_name(table_of(relid)),
+								  get_namespace_name(get_rel_namespace(relid)),
+								  get_namespace_name(get_rel_namespace(shadowed))),
+						errhint("Qualify the name with its schema, or rename the shard and keep "
+								"the number at its end.")));
+}
+
+/* An analyzed query does not show how it has named a relation, so this searches its text. */
+static void check_relation_in_text(Oid relid, const char *source)
+{
+	bool follows_schema = false;
+	bool is_named = false;
+	bool is_qualified = false;
+	const char *schema;
+	const char *relation;
+
+	if (!has_namesake(relid))
+		return;
+	schema = get_namespace_name(get_rel_namespace(relid));
+	relation = get_rel_name(relid);
+	for (const char *text = source; schema != NULL && relation != NULL && *text != '\0';)
+	{
+		char *name = read_name(&text);
+
+		is_named |= strcmp(name, relation) == 0;
+		is_qualified |= follows_schema && strcmp(name, relation) == 0;
+		follows_schema = *text == '.' && strcmp(name, schema) == 0;
+		text += *text == '.';
+		pfree(name);
+	}
+	if (is_named)
+		check_meaning(relid, is_qualified, source == debug_query_string);
+}
+
+static bool check_query_names(Node *node, void *source)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query) && ((Query *) node)->commandType == CMD_UTILITY)
+		return check_query_names((Node *) UtilityContainsQuery(((Query *) node)->utilityStmt),
+								 source);
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, check_query_names, source,
+								 QTW_EXAMINE_RTES_BEFORE);
+	if (IsA(node, Const) && ((Const *) node)->consttype == REGCLASSOID &&
+		!((Const *) node)->constisnull)
+		check_relation_in_text(DatumGetObjectId(((Const *) node)->constvalue), source);
+	if (!IsA(node, RangeTblEntry))
+		return expression_tree_walker(node, check_query_names, source);
+	if (((RangeTblEntry *) node)->rtekind == RTE_RELATION)
+		check_relation_in_text(((RangeTblEntry *) node)->relid, source);
+	return false;
+}
+
+void named_shards_after_parse(ParseState *state, Query *query)
+{
+	/* Searching the whole text for each statement of a script would take quadratic time. */
+	if (checks_names() && state->p_sourcetext != NULL &&
+		(query->stmt_location > 0 || has_shard_number(state->p_sourcetext)))
+		(void) check_query_names((Node *) query, unconstify(char *, state->p_sourcetext));
+}
+
+static RangeVar *relation_of_object(ObjectType type, Node *object)
+{
+	List *names = (List *) object;
+
+	if (type == OBJECT_TABLE || type == OBJECT_INDEX)
+		return makeRangeVarFromNameList(names);
+	if ((type == OBJECT_COLUMN || type == OBJECT_TABCONSTRAINT || type == OBJECT_TRIGGER ||
+		 type == OBJECT_POLICY || type == OBJECT_RULE) &&
+		list_length(names) > 1)
+		return makeRangeVarFromNameList(list_truncate(list_copy(names), list_length(names) - 1));
+	return NULL;
+}
+
+/* The parts of a command that may name existing relations. Some may be NULL. */
+static List *parts_with_names(Node *node)
+{
+	List *parts = NIL;
+	ListCell *cell;
+
+#define PART(type, field)                                                                          \
+	case T_##type:                                                                                 \
+		return list_make1(((type *) node)->field)
+	switch (nodeTag(node))
+	{
+		PART(AlterObjectSchemaStmt, relation);
+		PART(AlterPolicyStmt, table);
+		PART(AlterPublicationStmt, pubobjects);
+		PART(AlterTableCmd, def);
+		PART(ClusterStmt, relation);
+		PART(ColumnDef, constraints);
+		PART(Constraint, pktable);
+		PART(CopyStmt, relation);
+		PART(CreatePolicyStmt, table);
+		PART(CreatePublicationStmt, pubobjects);
+		PART(CreateStatsStmt, relations);
+		PART(CreateStmt, tableElts);
+		PART(CreateTrigStmt, relation);
+		PART(GrantStmt, objects);
+		PART(IndexStmt, relation);
+		PART(LockStmt, relations);
+		PART(PublicationObjSpec, pubtable);
+		PART(PublicationTable, relation);
+		PART(ReindexStmt, relation);
+		PART(RenameStmt, relation);
+		PART(RuleStmt, relation);
+		PART(TableLikeClause, relation);
+		PART(TruncateStmt, relations);
+		PART(VacuumRelation, relation);
+		PART(VacuumStmt, rels);
+		case T_AlterTableStmt:
+			return list_make2(((AlterTableStmt *) node)->relation, ((AlterTableStmt *) node)->cmds);
+		case T_CommentStmt:
+			return list_make1(relation_of_object(((CommentStmt *) node)->objtype,
+												 ((CommentStmt *) node)->object));
+		case T_DropStmt:
+			foreach (cell, ((DropStmt *) node)->objects)
+				parts = lappend(parts,
+								relation_of_object(((DropStmt *) node)->removeType, lfirst(cell)));
+			return parts;
+		case T_List:
+			return (List *) node;
+		default:
+			return NIL;
+	}
+#undef PART
+}
+
+static bool check_raw_names(Node *node, void *unused)
+{
+	if (node != NULL && IsA(node, RangeVar) && ((RangeVar *) node)->schemaname == NULL)
+		check_meaning(RelnameGetRelid(((RangeVar *) node)->relname), false, false);
+	return raw_expression_tree_walker(node, check_raw_names, NULL);
+}
+
+/* PostgreSQL's walker fails on other statements than these. */
+static void check_raw_queries(Node *node)
+{
+	ListCell *cell;
+
+	if (node == NULL)
+		return;
+	if (IsA(node, List))
+	{
+		foreach (cell, (List *) node)
+			check_raw_queries(lfirst(cell));
+	}
+	else if (IsA(node, ReturnStmt))
+		(void) check_raw_names(((ReturnStmt *) node)->returnval, NULL);
+	else if (IsA(node, SelectStmt) || IsA(node, InsertStmt) || IsA(node, UpdateStmt) ||
+			 IsA(node, DeleteStmt) || IsA(node, MergeStmt))
+		(void) check_raw_names(node, NULL);
+}
+
+static void check_command_names(Node *node, bool is_from_client)
+{
+	const RangeVar *name = (RangeVar *) node;
+	ListCell *cell;
+
+	if (node == NULL)
+		return;
+	if (IsA(node, RangeVar) && has_shard_number(name->relname) &&
+		(name->schemaname == NULL || namesakes != NIL))
+		check_meaning(RangeVarGetRelid(name, NoLock, true), name->schemaname != NULL,
+					  is_from_client);
+	foreach (cell, parts_with_names(node))
+		check_command_names(lfirst(cell), is_from_client);
+}
+
+void named_shards_check_command(const UtilityCall *call)
+{
+	Node *stmt = call->pstmt->utilityStmt;
+
+	if (!checks_names() || call->context == PROCESS_UTILITY_SUBCOMMAND)
+		return;
+	check_command_names(stmt, call->context == PROCESS_UTILITY_TOPLEVEL);
+	/* PostgreSQL analyzes the queries in these definitions without calling the hook. */
+	if (IsA(stmt, CreateFunctionStmt))
+		check_raw_queries(((CreateFunctionStmt *) stmt)->sql_body);
+	else if (IsA(stmt, RuleStmt))
+		check_raw_queries((Node *) ((RuleStmt *) stmt)->actions);
+	else if (IsA(stmt, CreatePolicyStmt))
+		(void) check_raw_names((Node *) list_make2(((CreatePolicyStmt *) stmt)->qual,
+												   ((CreatePolicyStmt *) stmt)->with_check),
+							   NULL);
+	else if (IsA(stmt, AlterPolicyStmt))
+		(void) check_raw_names((Node *) list_make2(((AlterPolicyStmt *) stmt)->qual,
+												   ((AlterPolicyStmt *) stmt)->with_check),
+							   NULL);
 }
 
 /* ---- ATTACH PARTITION ---- */

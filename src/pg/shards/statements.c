@@ -317,6 +317,7 @@ void shard_statements_utility(UtilityCall *call)
 	CopyStmt *copy = (CopyStmt *) stmt;
 	List *named = NIL;
 
+	named_shards_check_command(call);
 	if (drops_key_of_shard((AlterTableStmt *) stmt))
 		return;
 	if (IsA(copy, CopyStmt) && !copy->is_from && copy->relation != NULL &&
