@@ -4,6 +4,7 @@
 Each group but the first has one replica: group 2 on node 2, group 3 on node 3 and group 4 on node
 1. The commands run on node 1, and again in a database that nodedb does not replicate.
 """
+import concurrent.futures
 import subprocess
 
 from harness import equal, fails, fixture, long_test, main, needs, setup, test
@@ -203,6 +204,53 @@ def undistributed_rows_return_to_a_remote_group(c):
     """)
     equal(c.value(1, "SELECT nodedb.table_group('back')"), "2")
     replicas.check_stored(c)
+
+
+def build_on_all_nodes(c, command):
+    """Return the sorted outcomes. A session that succeeds must find a valid index."""
+    def build(node):
+        with c.connect(node) as session:
+            try:
+                session.execute(command.format(node=node))
+            except Error as error:
+                return error.sqlstate
+            equal(session.value("SELECT indisvalid FROM pg_index WHERE indexrelid = $1::regclass",
+                                command.format(node=node).split(" ON ")[0].split()[-1]), "t")
+            return "skipped" if "already exists, skipping" in "".join(session.notices) else "built"
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        return sorted(pool.map(build, c))
+
+
+@test
+def simultaneous_builds_of_one_index_wait_for_each_other(c):
+    for table, call in (("raced", "place_table('raced', 2)"),
+                        ("split", "create_distributed_table('split', 'id', 2)")):
+        make(c, f"CREATE TABLE {table} AS SELECT g id, g v, 0 same FROM generate_series(1, 9) g",
+             "SELECT nodedb." + call)
+        once = ["built", "skipped", "skipped"]
+        for command, outcomes in (
+                ("INDEX CONCURRENTLY IF NOT EXISTS %s_a ON %s (id)", once),
+                ("UNIQUE INDEX CONCURRENTLY IF NOT EXISTS %s_b ON %s (v)", once),
+                ("UNIQUE INDEX CONCURRENTLY IF NOT EXISTS %s_c ON %s (same)", ["23505"] * 3),
+                ("INDEX CONCURRENTLY %s_d ON %s (id)", ["42P07", "42P07", "built"]),
+                ("INDEX CONCURRENTLY %s_e{node} ON %s (id)", ["built"] * 3)):
+            command = "CREATE " + command % (table, table)
+            equal(build_on_all_nodes(c, command), outcomes, command)
+        command = f"CREATE INDEX CONCURRENTLY IF NOT EXISTS {table}_f ON {table} (id)"
+        with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as first, Session(c, 2) as second:
+            stopped(c, 1, "index-built", first.start(command).pid)
+            second.execute("SET lock_timeout = 100")
+            fails("55P03", second.execute, command)
+            second.execute("RESET lock_timeout")
+            second.start(command)
+            poll("the second session to wait", lambda: local(
+                c, 2, "SELECT wait_event_type FROM pg_stat_get_activity($1)", second.pid) == "Lock")
+            first.connection.cancel()
+            equal((first.end(), second.end(), second.connection.notices), ("57014", "ok", []))
+        equal(c.execute(1, "TABLE nodedb.index_builds"), [])
+    same_schema(c)
+    make(c, "DROP TABLE raced, split")
 
 
 @test

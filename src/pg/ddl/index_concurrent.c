@@ -15,7 +15,7 @@
  * A unique one is built as one that is not, and becomes unique in 3: index_unique.c has the argument.
  *
  * A sharded table gets one such index for each shard. Step 3 adopts all of them in one transaction, and then creates the table's own index, which attaches them.
- * A global key becomes unique only afterwards (global_index_pending.c).
+ * A global key becomes unique only afterwards (global_index_pending.c). Until then, a row with node_id 0 claims the name of the table's index.
  *
  * A node builds nothing for a remote table, because its sessions would use the index before the replicas have it. It creates its empty index in step 3.
  *
@@ -112,6 +112,7 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/portal.h"
@@ -135,6 +136,15 @@ typedef enum Naming
 	NAME_OPEN,	   /* each attempt chooses one */
 	NAME_ANNOUNCED /* an attempt has put it into nodedb.index_builds, and later ones keep it */
 } Naming;
+
+/* What another build means for one that is about to begin. look_for_rival() uses the numbers. */
+typedef enum Rival
+{
+	RIVAL_NONE = 0,
+	RIVAL_STALLED = 1, /* its rows wait for a node that is not connected */
+	RIVAL_FAILED = 2,  /* its index is being dropped */
+	RIVAL_RUNNING = 3
+} Rival;
 
 /* An index that is being made; strings live until the end of the command. */
 typedef struct Build
@@ -164,6 +174,7 @@ typedef struct Build
 	char *failed; /* "node: reason"; NULL: none */
 	int code;	  /* in a builder, the SQLSTATE of `failed` */
 	bool gone;	  /* the rows have been removed, or are unwanted */
+	Rival rival;
 	WaitHeadway headway;
 	bool is_cleaning_up; /* after an error */
 } Build;
@@ -425,9 +436,12 @@ static void announce(void *arg)
 
 static void announce_parts(void *arg)
 {
+	Build *b = arg;
 	ListCell *lc;
 
-	foreach (lc, ((Build *) arg)->parts)
+	if (b->sharded && b->settings != NULL)
+		announce_settings(b); /* claims the name of the table's own index */
+	foreach (lc, b->parts)
 		announce(lfirst(lc));
 	HOLD_INTERRUPTS();
 	STOP_EVENT("index-announced");
@@ -474,6 +488,10 @@ static void remove_rows(void *arg)
 
 	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)",
 				 ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)}));
+	if (b->sharded && !OidIsValid(b->key.table))
+		internal_run(
+			"DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = $2 AND node_id = 0",
+			ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name)));
 }
 
 static void begin(void)
@@ -541,12 +559,12 @@ static void make_unwanted(void *arg)
 {
 	Build *b = arg;
 	const Argument *arguments =
-		ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)});
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(session_name(MyProcPid)));
 
 	internal_run("UPDATE nodedb.index_builds SET state = 'unwanted' WHERE schema = $1 "
-				 "AND name = ANY ($2)",
+				 "AND session = $2 AND state <> 'unwanted'",
 				 arguments);
-	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)"
+	internal_run("DELETE FROM nodedb.index_builds WHERE schema = $1 AND session = $2"
 				 " AND node_id = 0",
 				 arguments);
 	row_applied = true;
@@ -956,6 +974,22 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 						errhint("Run the command again.")));
 }
 
+static Oid find_namesake(const Build *b)
+{
+	AcceptInvalidationMessages();
+	return get_relname_relid(b->name, get_namespace_oid(b->schema, true));
+}
+
+/* Another session's whole build may have passed since this one looked at the names. */
+static void refuse_taken_names(const Build *b)
+{
+	ListCell *lc;
+
+	foreach (lc, lappend(list_copy(b->parts), unconstify(Build *, b)))
+		if (OidIsValid(find_namesake(lfirst(lc))))
+			refuse_as_busy(lfirst(lc));
+}
+
 /* Whether a rename explains the error. */
 static bool has_met_rename(Build *b, const ErrorData *error)
 {
@@ -972,10 +1006,25 @@ static bool has_met_rename(Build *b, const ErrorData *error)
 	return found;
 }
 
-/* Step 1, which commits. Returns false if another session has taken the chosen name meanwhile. */
+/* Call this in PG_CATCH. Other sessions would wait for the rows until this one ends. */
+pg_noreturn static void give_up_rows_and_rethrow(Build *b)
+{
+	ErrorData *error;
+
+	MemoryContextSwitchTo(b->context);
+	error = CopyErrorData();
+	FlushErrorState();
+	AbortCurrentTransaction();
+	b->is_cleaning_up = true;
+	in_own_transaction(make_unwanted, b);
+	StartTransactionCommand(); /* the code that catches the error expects one */
+	ReThrowError(error);
+}
+
+/* Step 1, which commits. Returns false if another session may have taken a name meanwhile. */
 static bool try_to_announce(Build *b)
 {
-	if (b->naming != NAME_OPEN)
+	if (b->naming == NAME_ANNOUNCED || b->conclude != NULL)
 	{
 		session_internal(announce_parts, b);
 		commit();
@@ -985,18 +1034,41 @@ static bool try_to_announce(Build *b)
 	commit(); /* the portal's own transaction must not be aborted */
 	PG_TRY();
 	{
-		in_own_transaction(announce_parts, b);
+		begin();
+		session_internal(announce_parts, b);
+		refuse_taken_names(b);
+		commit();
 		b->naming = NAME_ANNOUNCED;
 	}
 	PG_CATCH();
 	{
-		if (geterrcode() != ERRCODE_OBJECT_IN_USE && geterrcode() != ERRCODE_UNIQUE_VIOLATION)
+		int code = caught_code(b);
+
+		if (code == ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN)
+			give_up_rows_and_rethrow(b);
+		if (code != ERRCODE_OBJECT_IN_USE && code != ERRCODE_UNIQUE_VIOLATION &&
+			!is_worth_retrying(b, code))
 			PG_RE_THROW();
 		FlushErrorState();
 		AbortCurrentTransaction();
 	}
 	PG_END_TRY();
 	return b->naming == NAME_ANNOUNCED;
+}
+
+static void finish_global_key(Build *b)
+{
+	PG_TRY();
+	{
+		global_index_finish_pending(&b->key, b->name);
+	}
+	PG_CATCH();
+	{
+		give_up_rows_and_rethrow(b);
+	}
+	PG_END_TRY();
+	b->is_cleaning_up = true;
+	in_own_transaction(make_unwanted, b); /* only the row that claims the name is left */
 }
 
 /*
@@ -1081,9 +1153,60 @@ static bool run_build(Build *b)
 		wait_until_dropped(b);
 	}
 	if (!must_restart && OidIsValid(b->key.table))
-		global_index_finish_pending(&b->key, b->name);
+		finish_global_key(b);
 	StartTransactionCommand(); /* as PostgreSQL's own command leaves it, without a snapshot */
 	return !must_restart;
+}
+
+/* Any build on the same shards counts too, because step 3 could try to attach its indexes. */
+static void look_for_rival(void *arg)
+{
+	Build *b = arg;
+	const char *shard = b->sharded ? ((Build *) linitial(b->parts))->table : NULL;
+	bool isnull;
+
+	internal_run(
+		"SELECT coalesce(pg_catalog.max(CASE WHEN n.node_id IS NULL THEN 1"
+		" WHEN b.state = 'unwanted' OR b.session = $4 THEN 2 ELSE 3 END), 0)"
+		" FROM nodedb.index_builds b LEFT JOIN nodedb.nodes n ON (n.connected OR n.is_self)"
+		" AND n.node_id = CASE b.state WHEN 'unwanted' THEN b.node_id"
+		" ELSE pg_catalog.split_part(b.session, '.', 1)::int END"
+		" WHERE b.schema = $1 AND (b.name = $2 OR b.table_name = $3)",
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name), ARGUMENT_TEXT_OR_NULL(shard),
+				  ARGUMENT_TEXT(session_name(MyProcPid))));
+	b->rival = DatumGetInt32(internal_value(0, 1, &isnull));
+}
+
+/*
+ * On one server, the table's lock orders two builds. This wait has no transaction, because the other
+ * build would wait for it. Returns true if it has waited, and is in a new transaction.
+ */
+static bool wait_for_rival(Build *b)
+{
+	TimestampTz began = GetCurrentTimestamp();
+
+	session_internal(look_for_rival, b);
+	if (b->rival < RIVAL_FAILED || (b->rival == RIVAL_FAILED && b->sharded))
+		return false;
+	commit();
+	for (TimestampTz running = began; b->rival >= RIVAL_FAILED;)
+	{
+		TimestampTz now = GetCurrentTimestamp();
+
+		if (LockTimeout > 0 && TimestampDifferenceExceeds(began, now, LockTimeout))
+			ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+							errmsg("canceling statement due to lock timeout"),
+							errdetail("Index \"%s\" was waiting for another build.", b->name),
+							errhint("See nodedb.index_builds.")));
+		if (b->rival == RIVAL_RUNNING)
+			running = now;
+		else if (TimestampDifferenceExceeds(running, now, nodedb_commit_timeout))
+			refuse_as_busy(b);
+		latch_sleep(POLL_MS, PG_WAIT_LOCK | LOCKTAG_OBJECT);
+		in_own_transaction(look_for_rival, b);
+	}
+	StartTransactionCommand();
+	return true;
 }
 
 /* Returns false if the build must begin again. */
@@ -1092,6 +1215,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 {
 	Oid schema = get_rel_namespace(relid);
 	Build b = {.context = CurrentMemoryContext, .relid = relid, .naming = *naming};
+	Oid namesake;
 	bool is_done;
 
 	b.schema = get_namespace_name(schema);
@@ -1108,7 +1232,12 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	b.unique = analyzed->unique;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
-	if (b.naming != NAME_OPEN && OidIsValid(get_relname_relid(b.name, schema)))
+	namesake = find_namesake(&b);
+	if (b.naming == NAME_GIVEN && (wait_for_rival(&b) || namesake != find_namesake(&b)))
+		return false;
+	if (b.rival == RIVAL_STALLED && (!OidIsValid(namesake) || index_unshared_is_build(namesake)))
+		refuse_as_busy(&b);
+	if (b.naming != NAME_OPEN && OidIsValid(namesake))
 	{
 		session_internal(refuse_if_being_removed, &b);
 		ereport(analyzed->if_not_exists ? NOTICE : ERROR,
@@ -1119,6 +1248,8 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	}
 	describe_settings(&b, expressions_of(analyzed) != NIL, calls_user_code);
 	list_parts(&b, relid, analyzed);
+	if (b.sharded && wait_for_rival(&b))
+		return false;
 	is_done = run_build(&b);
 	*naming = b.naming;
 	return is_done;
