@@ -39,6 +39,24 @@ def databases(c):
          "CREATE DATABASE shop OWNER app", "CREATE DATABASE blog OWNER app")
 
 
+@test
+def writers_survive_the_canceled_commit_of_a_schema_change(c):
+    make(c, "CREATE TABLE awaited (id int)")
+    for event, outcome in ("before-propose", "57014"), ("proposed", "ok"):
+        with Client(c, 3) as changer, Client(c, 3) as near, Client(c, 2) as far:
+            changer.execute("BEGIN; ALTER TABLE awaited ADD v int;"
+                            f" SET nodedb.commit_timeout = '5min'; SET nodedb.stop_at = '{event}'")
+            for writer in near, far:
+                writer.execute("BEGIN; SELECT")
+                writer.start("INSERT INTO awaited VALUES (1); COMMIT")
+                wait_until_blocked(c, writer, changer)
+            stopped(c, 3, event, changer.start("COMMIT").pid)
+            changer.connection.cancel()
+            if outcome == "ok":
+                release(c, 3, event)
+            equal([near.end(), far.end(), changer.end()], ["ok", "ok", outcome], event)
+
+
 def migrate_together(c, suffix, user, *places):
     """One client has a migration open in each place, and commits them at the end."""
     clients = [Client(c, node, database, user) for node, database in places]

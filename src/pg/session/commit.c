@@ -91,6 +91,7 @@ static struct
 	bool		awaited;		/* it ends when the connected nodes show it */
 	uint64		index;			/* granted schema change, or awaited: of the entry in group 1 */
 	bool		cancel_held;
+	TimestampTz cancel_due;		/* when a held cancel ends the wait for the verdict; 0: none has come */
 	bool		sync_saved;
 	int			sync_commit;	/* value of synchronous_commit to restore */
 	ErrorContextCallback context;
@@ -360,6 +361,28 @@ wait_in_queue(TimestampTz began)
 	return Min(sleep_ms, TimestampDifferenceMilliseconds(GetCurrentTimestamp(), TimestampTzPlusMilliseconds(began, nodedb_commit_timeout)));
 }
 
+static void
+hold_cancel(bool held)
+{
+	if (held && !tx.cancel_held)
+		HOLD_CANCEL_INTERRUPTS();
+	else if (!held && tx.cancel_held)
+		RESUME_CANCEL_INTERRUPTS();
+	tx.cancel_held = held;
+}
+
+/* Lets a held cancel take effect if the verdict is slow. Returns how long the backend may sleep. */
+static long
+limit_held_cancel(void)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	if (tx.cancel_due == 0)
+		tx.cancel_due = TimestampTzPlusMilliseconds(now, nodedb_commit_timeout / CANCEL_WAIT_SHARE);
+	hold_cancel(now < tx.cancel_due);
+	return TimestampDifferenceMilliseconds(now, tx.cancel_due);
+}
+
 /* Wait for the raft worker's answer to the newest request. SLOT_TAKEN: it waits in the queue of reservations, for too long. */
 static SlotState
 await_answer(void)
@@ -376,6 +399,8 @@ await_answer(void)
 		if (state == SLOT_GRANTED || state == SLOT_REFUSED || state == SLOT_FAILED)
 		{
 			pg_read_barrier();
+			if (state != SLOT_GRANTED)
+				hold_cancel(false);
 			return state;
 		}
 		if (slot->demoted_request == tx.request)
@@ -384,6 +409,8 @@ await_answer(void)
 					 errmsg("transaction was interrupted by replicated changes while waiting for the outcome of its commit"),
 					 hint_outcome()));
 		check_applying();
+		if (tx.cancel_held && QueryCancelPending)
+			pause_ms = limit_held_cancel();
 		CHECK_FOR_INTERRUPTS();
 		if (queued && (pause_ms = wait_in_queue(began)) == 0)
 			return SLOT_TAKEN;
@@ -929,6 +956,8 @@ commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 offset, Siz
 	lock_owner_committing(tx.counter);
 	submit(kind, group, header, offset, len);
 	nd_buf_free(header);
+	/* A rollback would pass the table locks to this node's waiters, which the applier must abort if the entry commits. */
+	hold_cancel(writeset_has_utility() || writeset_has_emptied());
 	STOP_EVENT("proposed");
 	return await_answer();
 }
@@ -1163,8 +1192,7 @@ commit_pre_commit(void)
 	tx.schema_change = writeset_has_utility() || writeset_has_emptied();
 	STOP_EVENT("granted");
 	/* The entry is committed: a cancel would only move the work to the applier. Termination is still possible. */
-	HOLD_CANCEL_INTERRUPTS();
-	tx.cancel_held = true;
+	hold_cancel(true);
 	for (uint32 i = 0; i < n; i++)
 		leave_log(parts[i].group);
 	commit_remote_granted(parts, n, slot->index);
