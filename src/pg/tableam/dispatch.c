@@ -5,7 +5,13 @@
  */
 #include "dispatch.h"
 
+#include "shard_tree.h"
 #include "state/applier/index_aside.h"
+
+#include "access/heapam.h"
+#include "access/xact.h"
+#include "storage/bufmgr.h"
+#include "utils/snapmgr.h"
 
 static inline const TableAmRoutine *of_scan(TableScanDesc scan)
 {
@@ -58,9 +64,47 @@ static bool tid_is_valid(TableScanDesc scan, ItemPointer tid)
 	return of_scan(scan)->tuple_tid_valid(scan, tid);
 }
 
+/* WHERE CURRENT OF cannot follow a row to another shard, and would take it for deleted. */
+static void refuse_moved_row(Relation rel, ItemPointer tid, Snapshot snapshot)
+{
+	HeapTupleData row = {.t_self = *tid};
+	TableScanDesc scan;
+	Buffer buffer;
+	bool has_moved;
+	bool is_own;
+
+	if (heap_fetch(rel, snapshot, &row, &buffer, false))
+	{
+		ReleaseBuffer(buffer);
+		return;
+	}
+	scan = table_beginscan_tid(rel, SnapshotAny);
+	heap_get_latest_tid(scan, &row.t_self);
+	table_endscan(scan);
+	if (!heap_fetch(rel, SnapshotAny, &row, &buffer, false))
+		return;
+	LockBuffer(buffer, BUFFER_LOCK_SHARE);
+	has_moved = HeapTupleHeaderIndicatesMovedPartitions(row.t_data);
+	is_own =
+		has_moved && TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(row.t_data));
+	UnlockReleaseBuffer(buffer);
+	if (has_moved && shard_tree_is_shard(RelationGetRelid(rel)))
+		ereport(
+			ERROR,
+			(errcode(is_own ? ERRCODE_FEATURE_NOT_SUPPORTED : ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("the cursor's row has moved to another shard of table \"%s\"",
+					shard_tree_application_name(RelationGetRelid(rel))),
+			 errdetail("WHERE CURRENT OF cannot follow a change of the distribution column."),
+			 errhint("Select the row by its key.")));
+}
+
 static void get_latest_tid(TableScanDesc scan, ItemPointer tid)
 {
 	of_scan(scan)->tuple_get_latest_tid(scan, tid);
+	/* For a remote shard, the branch does this. */
+	if (!remote_owns_scan(scan) && scan->rs_rd->rd_rel->relispartition &&
+		IsMVCCSnapshot(scan->rs_snapshot))
+		refuse_moved_row(scan->rs_rd, tid, scan->rs_snapshot);
 }
 
 static void fetch_reset(IndexFetchTableData *fetch)
