@@ -7,10 +7,13 @@
  */
 #include "xid_sources.h"
 
+#include "placement.h"
 #include "scope.h"
+#include "state/replica/replicas.h"
 
 #include "access/sysattr.h"
 #include "access/transam.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_type_d.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
@@ -87,14 +90,27 @@ static int cte_sources(const RangeTblEntry *rte, AttrNumber column, XidPlace pla
 	return 0;
 }
 
+static bool has_remote_rows(Oid relid)
+{
+	const ListCell *cell;
+
+	foreach (cell, replicas_are_partial() ? find_all_inheritors(relid, NoLock, NULL) : NIL)
+		if (nodedb_relid_is_distributed(lfirst_oid(cell)) &&
+			replicas_group_is_remote(placement_group(lfirst_oid(cell))))
+			return true;
+	return false;
+}
+
 static int table_sources(Oid relid, const Var *var)
 {
 	if (var->varattno < 0 && var->vartype != XIDOID)
 		return 0;
 	if (!xid_table_is_replicated(relid))
 		return var->vartype == XIDOID ? SOURCE_LOCAL_XID : 0;
+	if (var->varattno == MinTransactionIdAttributeNumber)
+		return SOURCE_XMIN | (has_remote_rows(relid) ? SOURCE_REMOTE : 0);
 	if (var->varattno < 0)
-		return var->varattno == MinTransactionIdAttributeNumber ? SOURCE_XMIN : SOURCE_LOCAL_XID;
+		return SOURCE_LOCAL_XID;
 	if (!is_xid_type(var->vartype))
 		return SOURCE_STORED;
 	return SOURCE_STORED | SOURCE_GIVEN_XID | (var->vartype == XID8OID ? SOURCE_STORED_XID8 : 0);

@@ -17,13 +17,15 @@ typedef enum XidSource
 	SOURCE_GIVEN_XID = 1 << 4,	 /* a constant or parameter of a transaction ID type */
 	SOURCE_STORED = 1 << 5,		 /* a column of a replicated table, of any type */
 	SOURCE_STORED_XID8 = 1 << 6, /* such a column of type xid8 */
+	SOURCE_REMOTE = 1 << 7,		 /* with SOURCE_XMIN: some of the table's rows are on other nodes */
 } XidSource;
 
 /* The place of an expression in a statement. */
 typedef struct XidPlace
 {
-	List *queries;	/* the expression's query, then those around it */
-	Query *sublink; /* the subquery whose output the expression tests, or NULL */
+	List *queries;		/* the expression's query, then those around it */
+	Query *sublink;		/* the subquery whose output the expression tests, or NULL */
+	bool shows_new_row; /* it is in the RETURNING list of an INSERT or UPDATE */
 } XidPlace;
 
 /* Return the XidSource bits of an expression, following casts, arithmetic and subqueries. */

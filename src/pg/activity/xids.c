@@ -119,10 +119,18 @@ static bool function_interprets_xid(Oid function)
 		   function == F_PG_XACT_COMMIT_TIMESTAMP || function == F_AGE_XID;
 }
 
+/* A remote row has its replica's ID, unless this transaction has written it. */
+static void check_remote_xmin(Node *value, XidPlace place)
+{
+	if (!place.shows_new_row && (xid_sources(value, place) & SOURCE_REMOTE) != 0)
+		report_finding(COMPARES_XMIN);
+}
+
 static void check_call(const FuncExpr *call, XidPlace place)
 {
 	if (!function_interprets_xid(call->funcid))
 		return;
+	check_remote_xmin((Node *) call->args, place);
 	if ((xid_sources((Node *) call->args, place) & SOURCE_STORED) != 0)
 		report_finding(COMPARES_STORED_XID);
 	else if (list_length(call->args) == 2)
@@ -154,6 +162,8 @@ static void check_expression(Node *node, XidPlace place)
 	}
 	else if (IsA(node, FuncExpr))
 		check_call((FuncExpr *) node, place);
+	else if (IsA(node, TargetEntry) && ((TargetEntry *) node)->ressortgroupref != 0)
+		check_remote_xmin(node, place);
 }
 
 /* ---- exports ---- */
@@ -182,6 +192,7 @@ static void check_returned_values(Query *query)
 static bool check_node(Node *node, XidPlace *place)
 {
 	XidPlace inner;
+	const Query *query;
 
 	if (node == NULL)
 		return false;
@@ -193,6 +204,9 @@ static bool check_node(Node *node, XidPlace *place)
 		return false;
 	}
 	inner = *place;
+	query = linitial(place->queries);
+	inner.shows_new_row |=
+		node == (Node *) query->returningList && query->commandType != CMD_DELETE;
 	if (IsA(node, SubLink))
 		inner.sublink = (Query *) ((SubLink *) node)->subselect;
 	check_expression(node, inner);
