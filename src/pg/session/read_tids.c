@@ -23,6 +23,7 @@
 
 #include "placement.h"
 #include "scale/remote/remote.h"
+#include "shard_tree.h"
 #include "state/replica/replicas.h"
 #include "state/worker/workers.h"
 #include "util/catalog_scan.h"
@@ -128,23 +129,43 @@ static void add_written_tables(TidUse *use, const PlannedStmt *plan)
 			add_table(use, lfirst_oid(cell));
 }
 
+/* Whether the plan uses two shards of the table itself, or of one of its partitions. */
+static bool uses_several_shards(const TidUse *use, Oid relid)
+{
+	bool is_hashed = !get_rel_relispartition(relid) && hash_partition_column(relid) >= 0;
+	List *parents = NIL;
+	const ListCell *cell;
+
+	foreach (cell, use->tables)
+	{
+		List *ancestors = get_partition_ancestors(lfirst_oid(cell));
+		Oid parent;
+
+		if (!list_member_oid(ancestors, relid))
+			continue;
+		parent = is_hashed ? relid : linitial_oid(ancestors);
+		if (!list_member_oid(parents, parent))
+			parents = lappend_oid(parents, parent);
+		else if (is_hashed || shard_tree_is_sharded(parent))
+			return true;
+	}
+	return false;
+}
+
 /* Invariant 3. The privileges of a plan list every use of a column, also in views and functions. */
-static void check_shards(const TidUse *use, const PlannedStmt *plan, bool is_safe)
+static void check_shards(const TidUse *use, const PlannedStmt *plan, const TidFlow *flow)
 {
 	const ListCell *cell;
-	const ListCell *shard;
 
 	foreach (cell, pg_plan_rights(plan))
 	{
 		const pg_wanted_rights *table = lfirst(cell);
-		int shard_count = 0;
 
 		if (!names_column(table, SelfItemPointerAttributeNumber) ||
-			names_column(table, TableOidAttributeNumber) || hash_partition_column(table->relid) < 0)
+			(names_column(table, TableOidAttributeNumber) && flow->may_use_table_oid))
 			continue;
-		foreach (shard, use->tables)
-			shard_count += root_of(lfirst_oid(shard)) == table->relid;
-		if (shard_count > 1 && !is_safe)
+		if (!flow->is_safe_across_shards && list_length(use->tables) > 1 &&
+			uses_several_shards(use, table->relid))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
@@ -485,7 +506,7 @@ void read_tids_started(QueryDesc *query)
 		return;
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
-	check_shards(&use, plan, flow.is_safe_across_shards);
+	check_shards(&use, plan, &flow);
 	if (use.tables != NIL && !brings_only_own_tids(&use, &flow, query->snapshot))
 	{
 		if (IsParallelWorker())

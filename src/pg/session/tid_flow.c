@@ -36,7 +36,8 @@
 #define FLOW_COMPARES 8 /* it may take a ctid for the identity of a row */
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UPPER_BOUND 32
-#define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES)
+#define FLOW_USES_OID 64
+#define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES | FLOW_USES_OID)
 
 typedef struct Examination
 {
@@ -72,6 +73,11 @@ static bool names_ctid(Node *node, void *context)
 	return is_ctid(node) || expression_tree_walker(node, names_ctid, context);
 }
 
+bool tid_flow_names_ctid(Query *query)
+{
+	return names_ctid((Node *) query, NULL);
+}
+
 /* ---- expressions ---- */
 
 /* A walker also visits clauses, which have no type. */
@@ -92,6 +98,15 @@ static bool is_tid_argument(Node *node, void *context)
 		(IsA(node, TargetEntry) && ((TargetEntry *) node)->resjunk))
 		return false;
 	return is_value(node) ? is_tid(node) : expression_tree_walker(node, is_tid_argument, context);
+}
+
+static bool is_oid_argument(Node *node, void *context)
+{
+	if (node == NULL || IsA(node, Query))
+		return false;
+	if (!is_value(node))
+		return expression_tree_walker(node, is_oid_argument, context);
+	return exprType(node) == OIDOID || exprType(node) == REGCLASSOID;
 }
 
 static bool is_test_or_count(const Node *node)
@@ -148,7 +163,7 @@ static void examine_column(Var *var, Examination *exam)
 	if (var->varattno == InvalidAttrNumber && computes_tids(source))
 	{
 		note_conversion(exam);
-		exam->flags |= FLOW_COMPARES;
+		exam->flags |= FLOW_COMPARES | FLOW_USES_OID;
 	}
 	else if (is_tid((Node *) var) && !is_ctid((Node *) var) && !computes_tids(source))
 		add_input_column(var, source, exam);
@@ -198,6 +213,9 @@ static void examine_value(Node *node, Examination *exam)
 		note_conversion(exam);
 	if (takes_tid && (is_opaque || !only_passes_tids(node, exam)))
 		exam->flags |= FLOW_COMPARES;
+	if (!(IsA(node, RelabelType) && is_oid_argument(node, NULL)) &&
+		expression_tree_walker(node, is_oid_argument, NULL))
+		exam->flags |= FLOW_USES_OID;
 	if (takes_tid && is_upper_bound(node))
 		exam->flags |= FLOW_UPPER_BOUND;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
@@ -215,7 +233,7 @@ static void examine_query(Query *query, Examination *exam)
 	exam->queries = lcons(query, exam->queries);
 	exam->is_in_result = false;
 	if (query->setOperations != NULL)
-		exam->flags |= FLOW_COMPARES;
+		exam->flags |= FLOW_COMPARES | FLOW_USES_OID;
 	(void) query_tree_walker(query, examine, exam, 0);
 	exam->is_in_result = was_in_result;
 	exam->queries = list_delete_first(exam->queries);
@@ -241,6 +259,8 @@ static void examine_entry(TargetEntry *entry, Examination *exam)
 	if (is_key && is_tid((Node *) entry->expr))
 		exam->flags |= FLOW_COMPARES;
 	exam->is_in_result = is_result(entry, exam);
+	if ((is_key || exam->is_in_result) && is_oid_argument((Node *) entry->expr, NULL))
+		exam->flags |= FLOW_USES_OID;
 	exam->result = exam->is_in_result && !is_key ? (Node *) entry->expr : NULL;
 	if (exam->is_in_result && is_tid((Node *) entry->expr))
 		exam->flags |= FLOW_RETURNS;
@@ -486,6 +506,7 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	/* Without a result, the ctid is in an inlined function. */
 	int flags = examined != NIL ? intVal(linitial(examined)) : FLOW_UNKNOWN;
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
+					.may_use_table_oid = (flags & FLOW_USES_OID) != 0,
 					.prints = (flags & FLOW_SHOWS) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
 					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0};

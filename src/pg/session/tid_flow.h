@@ -29,8 +29,10 @@ typedef struct TidFlow
 	bool may_be_batch;		 /* it may select the rows up to some page */
 	/* It only shows ctids, or compares them within one shard (tid_match.h). */
 	bool is_safe_across_shards;
+	bool may_use_table_oid; /* false: a tableoid is at most an unused column of a subquery */
 } TidFlow;
 
+extern bool tid_flow_names_ctid(Query *query);
 /* Call this before the planner changes the query. Returns NIL if the query names no ctid. */
 extern List *tid_flow_examine(Query *query);
 /* Keeps that result with the plan, and with its copies. */

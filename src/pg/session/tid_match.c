@@ -6,6 +6,8 @@
 #include "util/hash_partitions.h"
 
 #include "access/sysattr.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_inherits.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
@@ -17,6 +19,29 @@ typedef struct Search
 	List *rows;	   /* the range table entries of sharded tables whose ctid is named */
 	List *pairs;   /* lists of two entries whose distribution columns are equal */
 } Search;
+
+/* Like hash_partition_column(), but also for a table whose partitions are sharded. */
+static int find_distribution_column(Oid relid)
+{
+	int column = hash_partition_column(relid);
+	const ListCell *cell;
+
+	if (column >= 0 || get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE)
+		return column;
+	foreach (cell, find_inheritance_children(relid, NoLock))
+	{
+		int found = find_distribution_column(lfirst_oid(cell));
+		const char *name =
+			found > 0 ? get_attname(lfirst_oid(cell), (AttrNumber) found, true) : NULL;
+
+		if (found < 0)
+			continue;
+		if (name == NULL || (column > 0 && column != get_attnum(relid, name)))
+			return 0;
+		column = get_attnum(relid, name);
+	}
+	return column;
+}
 
 /*
  * Returns the entry of the table whose distribution column the expression is, or NULL. `link` is the
@@ -37,7 +62,7 @@ static RangeTblEntry *find_distributed_row(Node *node, List *queries, const SubL
 		source = rt_fetch(var->varno, linitial_node(Query, queries)->rtable);
 		column = var->varattno;
 		if (column > 0 && source->rtekind == RTE_RELATION)
-			return column == hash_partition_column(source->relid) ? source : NULL;
+			return column == find_distribution_column(source->relid) ? source : NULL;
 		if (pg_grouped_expression(source, column) != NULL)
 			return find_distributed_row(pg_grouped_expression(source, column), queries, NULL);
 		subquery = source->subquery;
@@ -75,7 +100,7 @@ static void add_row(const Var *var, Search *search)
 	const Query *query = list_nth(search->queries, (int) var->varlevelsup);
 	RangeTblEntry *source = rt_fetch(var->varno, query->rtable);
 
-	if (hash_partition_column(source->relid) >= 0)
+	if (find_distribution_column(source->relid) >= 0)
 		search->rows = list_append_unique_ptr(search->rows, source);
 }
 
