@@ -174,6 +174,7 @@ static ExecutorRow inner_executor_rows[] = {
 static PlannerHook *const inner_planner_rows[] = {
 	global_index_plan,		/* shows the partition keys that a command has hidden */
 	shard_statements_plan,	/* hides shards from listings, and includes them despite ONLY */
+	shard_table_oids_plan,	/* makes tableoid name a partition instead of its shard */
 	tenant_plan,			/* plans one shard, and runs the rest again for each other one */
 	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
 	extension_queries_plan, /* keeps the roles that an extension's script reads unchanged */

@@ -45,7 +45,8 @@ def count_shards(c, *tables):
 
 
 def groups_of_rows(c, table, column):
-    return c.execute(1, "SELECT DISTINCT %s, nodedb.table_group(tableoid) FROM %s ORDER BY 1"
+    return c.execute(1, "SET LOCAL nodedb.show_shards = on;"
+                        " SELECT DISTINCT %s, nodedb.table_group(tableoid) FROM %s ORDER BY 1"
                      % (column, table))
 
 

@@ -115,7 +115,8 @@ class Pair:
 
     def groups(self, table):
         """Return the number of groups in which the table has rows."""
-        return int(self.sharded.value(f"SELECT count(DISTINCT nodedb.table_group(oid))"
+        return int(self.sharded.value("SET LOCAL nodedb.show_shards = on;"
+                                      " SELECT count(DISTINCT nodedb.table_group(oid))"
                                       f" FROM (SELECT DISTINCT tableoid AS oid FROM {table}) s"))
 
 

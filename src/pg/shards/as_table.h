@@ -14,6 +14,10 @@
 /* Hide the shards from a query on pg_class or pg_constraint, if it is a listing. */
 extern void listing_hide_shards(Query *query);
 
+/* ---- table_oids.c ---- */
+
+extern PlannerHook shard_table_oids_plan;
+
 /* ---- statements.c ---- */
 
 extern PlannerHook shard_statements_plan;
