@@ -47,6 +47,7 @@
 #include "storage/smgr.h"
 #include "utils/acl.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
 typedef struct Gathered
@@ -183,6 +184,41 @@ static void begin_move_in_place(Oid relid, const SecLabelStmt *stmt)
 		gather_keep(relid);
 }
 
+static void add_to_digest(TupleTableSlot *row, void *digest)
+{
+	*(uint64 *) digest += nd_checksum(&row->tts_tid, sizeof(row->tts_tid), 0);
+}
+
+static uint64 digest_row_versions(Oid relid, Snapshot (*get_snapshot)(void))
+{
+	Relation rel = table_open(relid, AccessShareLock);
+	uint64 digest = 0;
+
+	locked_rows_read_under(rel, get_snapshot(), add_to_digest, &digest);
+	table_close(rel, AccessShareLock);
+	return digest;
+}
+
+/*
+ * A move copies the latest rows as the transaction's own, so its snapshot would begin to show the
+ * changes of others. The command's locks and reservation already exclude further writers.
+ */
+static void require_unchanged_rows(Oid relid)
+{
+	ListCell *cell;
+
+	foreach (cell, IsolationUsesXactSnapshot() ? tables_with_storage(relid, NoLock) : NIL)
+		if (digest_row_versions(lfirst_oid(cell), GetTransactionSnapshot) !=
+			digest_row_versions(lfirst_oid(cell), GetLatestSnapshot))
+			ereport(ERROR,
+					(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					 errmsg("could not serialize access due to concurrent update"),
+					 errdetail("The command moves the rows of table \"%s\", which have changed "
+							   "since the transaction's snapshot.",
+							   get_rel_name(relid)),
+					 errhint("Retry the transaction, or use READ COMMITTED.")));
+}
+
 Oid gather_begin_move(const DdlCommand *c)
 {
 	Oid relid = find_moved_table(c->stmt);
@@ -202,8 +238,11 @@ Oid gather_begin_move(const DdlCommand *c)
 		/* Sharding keeps its new shards itself, and must not have written anything before. */
 		if (IsA(c->stmt, SecLabelStmt))
 			gather_keep(relid);
+		else
+			require_unchanged_rows(relid);
 		return InvalidOid;
 	}
+	require_unchanged_rows(relid);
 	if (IsA(c->stmt, CallStmt))
 		ddl_shards_lock(relid);
 	else

@@ -18,6 +18,7 @@
 #include "capture/parts.h"
 #include "locks/tables.h"
 #include "placement.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shard_tree.h"
 #include "shmem.h"
@@ -232,6 +233,8 @@ nodedb_place_table(PG_FUNCTION_ARGS)
 		ereport(ERROR,
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
 				 errmsg("\"%s\" is not a replicated table", OidIsValid(relid) && get_rel_name(relid) ? get_rel_name(relid) : "-")));
+	if (IsolationUsesXactSnapshot() && gather_must_ship(relid))
+		read_committed_if_alone();
 	if (relkind == RELKIND_RELATION)
 		ddl_run(command(relid, group));
 	else
