@@ -4,11 +4,11 @@
  */
 #include "ddl_internal.h"
 
+#include "shard_lock.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 
 #include "catalog/namespace.h"
-#include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
 #include "utils/builtins.h"
@@ -34,7 +34,7 @@ List *ddl_sharding_locks(Oid relid)
 	ListCell *cell;
 
 	/* Writers reach a partition through the tables above it. */
-	foreach (cell, get_rel_relispartition(relid) ? get_partition_ancestors(relid) : NIL)
+	foreach (cell, ddl_shards_visible_ancestors(relid))
 		tables = lcons_oid(lfirst_oid(cell), tables);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{

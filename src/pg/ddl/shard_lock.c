@@ -18,10 +18,11 @@
 
 #include "locks/upgrade.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "util/subtransaction.h"
 
-#include "catalog/partition.h"
+#include "access/xact.h"
 #include "catalog/pg_inherits.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
@@ -122,9 +123,11 @@ static bool is_deadlock(void *arg, const ErrorData *error)
 static bool ends_only_attempt(void *arg, const ErrorData *error)
 {
 	const Locks *locks = arg;
+	/* A replay waits for its first table under the origin's lock_timeout. */
+	bool is_users_timeout = apply_active && locks->busy == linitial_oid(locks->tables);
 
-	return is_deadlock(arg, error) ||
-		   (locks->backs_off && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
+	return is_deadlock(arg, error) || (locks->backs_off && !is_users_timeout &&
+									   error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
 }
 
 static void lock_with_retries(void *arg)
@@ -152,6 +155,26 @@ static void lock_with_retries(void *arg)
 	lock_tables(locks);
 }
 
+static Oid find_visible_parent(Oid partition)
+{
+	SysScanDesc scan = catalog_scan_by_oid(InheritsRelationId, InheritsRelidSeqnoIndexId,
+										   Anum_pg_inherits_inhrelid, partition);
+	HeapTuple row = systable_getnext(scan);
+	Oid parent = InvalidOid;
+
+	if (row != NULL && !TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)))
+		parent = ((Form_pg_inherits) GETSTRUCT(row))->inhparent;
+	catalog_scan_end(scan);
+	return parent;
+}
+
+List *ddl_shards_visible_ancestors(Oid relid)
+{
+	Oid parent = get_rel_relispartition(relid) ? find_visible_parent(relid) : InvalidOid;
+
+	return OidIsValid(parent) ? lcons_oid(parent, ddl_shards_visible_ancestors(parent)) : NIL;
+}
+
 void ddl_shards_lock(Oid relid)
 {
 	bool is_sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
@@ -159,8 +182,7 @@ void ddl_shards_lock(Oid relid)
 				   .tables = ddl_sharding_locks(relid),
 				   .connected_mode = is_sharded ? AccessExclusiveLock : ShareRowExclusiveLock};
 
-	if (get_rel_relispartition(relid))
-		locks.own = list_concat(locks.own, get_partition_ancestors(relid));
+	locks.own = list_concat(locks.own, ddl_shards_visible_ancestors(relid));
 	locks.backs_off = (!apply_active || apply_prepares) && list_length(locks.tables) > 1;
 	locks.tables = move_partitions_last(list_concat_unique_oid(locks.tables, locks.own));
 	lock_upgrade_run(lock_with_retries, &locks);

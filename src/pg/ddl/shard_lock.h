@@ -6,6 +6,13 @@
 
 #include "nodedb.h"
 
+#include "nodes/pg_list.h"
+
+/*
+ * The ancestors through which other transactions can reach the table, nearest first. They cannot see
+ * what this transaction has attached, so sharding that partition need not block the parent's readers.
+ */
+extern List *ddl_shards_visible_ancestors(Oid relid);
 /* Lock the table, its shards, and the tables that foreign keys connect it with. */
 extern void ddl_shards_lock(Oid relid);
 /* A replica empties the old shards before it reads the command, so it calls this for the first. */
