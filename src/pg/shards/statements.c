@@ -11,6 +11,7 @@
 #include "ddl/restore_local.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
+#include "util/hash_partitions.h"
 #include "util/process_mode.h"
 
 #include "access/table.h"
@@ -177,12 +178,36 @@ static Node *select_copied_columns(const CopyStmt *copy)
 
 /* ---- ONLY in commands ---- */
 
+/* Release 0.6 refused such an index, so none of its scripts builds one shard by shard. */
+static bool is_global_key(const IndexStmt *stmt)
+{
+	Oid relid = stmt->unique ? RangeVarGetRelid(stmt->relation, NoLock, true) : InvalidOid;
+	int column = hash_partition_column(relid);
+	ListCell *cell;
+
+	if (column <= 0)
+		return false;
+	foreach (cell, stmt->indexParams)
+	{
+		const char *name = lfirst_node(IndexElem, cell)->name;
+
+		if (name != NULL && get_attnum(relid, name) == column)
+			return false;
+	}
+	return true;
+}
+
 static List *altered_tables(const UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
 
 	if (IsA(stmt, AlterTableStmt))
 		return list_make1(((AlterTableStmt *) stmt)->relation);
+	if (IsA(stmt, RenameStmt) && (((RenameStmt *) stmt)->renameType == OBJECT_COLUMN ||
+								  ((RenameStmt *) stmt)->renameType == OBJECT_TABCONSTRAINT))
+		return list_make1(((RenameStmt *) stmt)->relation);
+	if (IsA(stmt, IndexStmt))
+		return list_make1(((IndexStmt *) stmt)->relation);
 	return IsA(stmt, TruncateStmt) ? ((TruncateStmt *) stmt)->relations : NIL;
 }
 
@@ -216,6 +241,9 @@ static void remove_only(UtilityCall *call, int position)
 	char *source;
 
 	if (name->inh || !shard_tree_is_sharded(RangeVarGetRelid(name, NoLock, true)))
+		return;
+	if (IsA(call->pstmt->utilityStmt, IndexStmt) &&
+		!is_global_key((IndexStmt *) call->pstmt->utilityStmt))
 		return;
 	if (restore_is_running() && !adds_foreign_key(call->pstmt->utilityStmt) &&
 		named_shards_were_attached(RangeVarGetRelid(name, NoLock, true)))
@@ -351,10 +379,10 @@ void shard_statements_utility(UtilityCall *call)
 		}
 		if (named_shards_skips_drop(stmt) || own_access_restore(call))
 			return;
-		if (IsA(stmt, IndexStmt))
-			warn_of_index_without_parts((IndexStmt *) stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
+		if (IsA(stmt, IndexStmt))
+			warn_of_index_without_parts((IndexStmt *) call->pstmt->utilityStmt);
 		named_shards_refuse_accident(stmt);
 		named = named_shards_find_tables(call);
 	}
