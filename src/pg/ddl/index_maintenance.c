@@ -393,6 +393,11 @@ static bool is_rebuilt_already(const Node *stmt, const char *text)
 
 void index_maintenance_utility(UtilityCall *call)
 {
+	ListCell *cell;
+
+	/* An index that was open when its function changed has kept the old body in the cache. */
+	foreach (cell, IsA(call->pstmt->utilityStmt, ReindexStmt) ? index_outdated_list() : NIL)
+		RelationCacheInvalidateEntry(lfirst_oid(cell));
 	if (!is_rebuilt_already(call->pstmt->utilityStmt, call->source))
 		utility_next(call);
 }

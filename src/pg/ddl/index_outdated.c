@@ -46,6 +46,7 @@
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -115,6 +116,8 @@ static void mark_index(Oid oid)
 	if (rel == NULL)
 		return;
 	recordDependencyOn(&index, &handler, DEPENDENCY_NORMAL);
+	/* The relation cache has the old body inlined, and appliers and branches never reconnect. */
+	CacheInvalidateRelcacheAll();
 	relation_close(rel, NoLock);
 }
 
