@@ -362,6 +362,109 @@ def time_partitions_are_sharded_online_and_resumed(c):
     make(c, "DROP TABLE log")
 
 
+UNDER_LOCK = "SET nodedb.shard_online_size = '1MB'; SET statement_timeout = '30s'"
+
+
+def create_monthly(c, name):
+    make(c, f"CREATE TABLE {name} (id int, month int, PRIMARY KEY (id, month))"
+         f" PARTITION BY LIST (month); CREATE TABLE {name}_a PARTITION OF {name} FOR VALUES IN (0)",
+         f"SELECT nodedb.create_distributed_table('{name}', 'id', 3)")
+
+
+@test
+def a_move_does_not_show_its_transaction_newer_rows(c):
+    create_monthly(c, "kept")
+    make(c, "CREATE TABLE staged (LIKE kept); INSERT INTO staged SELECT generate_series(1, 9), 1")
+    for command in ("SELECT nodedb.create_distributed_table('staged', 'id', 3)",
+                    "SELECT nodedb.change_shard_count('staged', 2)",
+                    "SELECT nodedb.undistribute_table('staged');"
+                    "SELECT nodedb.place_table('staged', 2)",
+                    "SELECT nodedb.place_table('staged', 3)",
+                    "ALTER TABLE kept ATTACH PARTITION staged FOR VALUES IN (1)"):
+        for node, level, change in ((1, "REPEATABLE READ", "INSERT INTO staged VALUES (0, 1)"),
+                                    (2, "SERIALIZABLE", "UPDATE staged SET id = 0 WHERE id = 0"),
+                                    (3, "REPEATABLE READ", "DELETE FROM staged WHERE id = 0")):
+            with Session(c, node, UNDER_LOCK) as session:
+                begin = f"BEGIN ISOLATION LEVEL {level}; TABLE staged"
+                session.execute(begin)
+                c.execute(1, change)
+                fails("40001", session.execute, command)
+                session.execute("ROLLBACK")
+                session.execute(begin + "; UPDATE staged SET month = 1 WHERE id > 5")
+                session.execute(command)
+                session.execute("COMMIT" if node == 3 else "ROLLBACK")
+    equal(c.value(2, "SELECT count(*) FROM kept"), "9")
+    make(c, "DROP TABLE kept")
+
+
+@test
+def attaching_a_partition_admits_readers(c):
+    create_monthly(c, "report")
+    count = "SELECT count(*) FROM report"
+    for month in 1, 2:
+        make(c, f"CREATE TABLE added{month} (LIKE report);"
+             f"INSERT INTO added{month} SELECT generate_series(1, 9), {month};"
+             f"SELECT nodedb.place_table('added{month}', {month})")
+        with Session(c, 1, UNDER_LOCK) as session, \
+                Session(c, 1) as near, Session(c, 2) as far:
+            for reader in near, far:
+                reader.execute("BEGIN;" + count)
+            session.execute(
+                f"BEGIN; ALTER TABLE report ATTACH PARTITION added{month} FOR VALUES IN ({month})")
+            equal([int(c.value(i, count)) for i in c], [9 * (month - 1)] * 3)
+            session.execute("COMMIT")
+            equal([int(c.value(i, count)) for i in c], [9 * month] * 3)
+            for reader in near, far:
+                reader.execute(count + "; COMMIT")
+        equal(count_shards(c, f"added{month}"), [3])
+    make(c, "DROP TABLE report")
+
+
+@test
+def lock_timeout_ends_a_replicas_wait_for_connected_tables(c):
+    make(c, "CREATE TABLE head (id int PRIMARY KEY); CREATE TABLE tail (id int REFERENCES head)")
+    with Session(c, 1, UNDER_LOCK) as session, Session(c, 2) as reader:
+        reader.execute("BEGIN; TABLE tail")
+        fails("55P03", session.execute, "BEGIN; SET LOCAL lock_timeout = '1s';"
+              "SELECT nodedb.create_distributed_table('tail', 'id', 2); COMMIT")
+    make(c, "DROP TABLE tail, head")
+
+
+@test
+def only_includes_the_shards_in_a_global_key_and_a_rename(c):
+    make(c, "CREATE TABLE whole (id int, a int CONSTRAINT low CHECK (a < 9))",
+         "SELECT nodedb.create_distributed_table('whole', 'id', 2)",
+         "CREATE UNIQUE INDEX ON ONLY whole (a)", "INSERT INTO whole VALUES (1, 1)")
+    for node in c:
+        fails("23505", c.execute, node, "INSERT INTO whole VALUES ($1, 1)", node)
+    make(c, "ALTER TABLE ONLY whole RENAME a TO b",
+         "ALTER TABLE ONLY whole RENAME CONSTRAINT low TO small",
+         "CREATE UNIQUE INDEX stepwise ON ONLY whole (id, b)",
+         *(f"CREATE UNIQUE INDEX step{i} ON whole_{i} (id, b);"
+           f"ALTER INDEX stepwise ATTACH PARTITION step{i}" for i in (0, 1)))
+    same_schema(c)
+    make(c, "DROP TABLE whole")
+
+
+@test
+def reindex_uses_the_new_body_of_an_inlined_function(c):
+    define = "CREATE OR REPLACE FUNCTION shift(int) RETURNS int IMMUTABLE RETURN $1 + %d"
+    make(c, define % 0, "CREATE TABLE shifted (id int PRIMARY KEY, a int)",
+         "SELECT nodedb.create_distributed_table('shifted', 'id', 3)",
+         "CREATE UNIQUE INDEX ON shifted (shift(a))")
+    with Session(c, 2, "SET enable_seqscan = off") as old:
+        old.execute("INSERT INTO shifted SELECT g, g FROM generate_series(1, 9) g")
+        for by in 100, 200:
+            old.execute("UPDATE shifted SET a = a")
+            c.execute(1, define % by)
+            with Session(c, 1) as fresh:
+                (fresh if by == 100 else old).execute("REINDEX TABLE shifted")
+            equal(old.execute("SELECT count(*) FROM shifted WHERE shift(a) > $1", by), [("9",)])
+            for a in range(1, 10):
+                fails("23505", old.execute, "INSERT INTO shifted VALUES (0, $1)", a)
+    make(c, "DROP TABLE shifted")
+
+
 @long_test
 def another_node_finishes_the_plan_of_a_lost_one(c):
     """The lost node later splits its own rows when it replays the changes."""
