@@ -192,6 +192,7 @@ static Plan *plan_scan(PlannerInfo *root, RelOptInfo *rel, CustomPath *path, Lis
 	plan->scan.plan.targetlist = targets;
 	plan->scan.plan.qual = extract_actual_clauses(clauses, false);
 	plan->scan.scanrelid = rel->relid;
+	plan->flags = path->flags;
 	plan->methods = &scan_methods;
 	return &plan->scan.plan;
 }
