@@ -70,6 +70,12 @@ static Oid find_namesake(bool if_not_exists, const RangeVar *name)
 			   : InvalidOid;
 }
 
+/* Scripts for release 0.6 create shards in this way. */
+static bool is_hash_partition(const CreateStmt *stmt)
+{
+	return stmt->partbound != NULL && stmt->partbound->strategy == PARTITION_STRATEGY_HASH;
+}
+
 /* The relation that satisfies the command's IF EXISTS or IF NOT EXISTS, or InvalidOid. */
 static Oid find_existing(const Node *stmt)
 {
@@ -81,7 +87,7 @@ static Oid find_existing(const Node *stmt)
 	const AlterObjectSchemaStmt *move = (const AlterObjectSchemaStmt *) stmt;
 
 	if (IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt))
-		return find_namesake(table->if_not_exists && table->partbound == NULL, table->relation);
+		return find_namesake(table->if_not_exists && !is_hash_partition(table), table->relation);
 	if (IsA(stmt, CreateTableAsStmt))
 		return find_namesake(query->if_not_exists, query->into->rel);
 	if (IsA(stmt, CreateSeqStmt))
@@ -157,7 +163,7 @@ static const RangeVar *restored_table(const Node *stmt)
 static void check_created_table(const Node *stmt)
 {
 	Oid existing = IsA(stmt, CreateStmt) && !((const CreateStmt *) stmt)->if_not_exists &&
-						   (((const CreateStmt *) stmt)->partbound == NULL || restore_is_running())
+						   (!is_hash_partition((const CreateStmt *) stmt) || restore_is_running())
 					   ? find_namesake(true, ((const CreateStmt *) stmt)->relation)
 					   : InvalidOid;
 
