@@ -57,10 +57,35 @@ def tableoid_names_the_applications_partition(c):
 
 
 @test
+def functions_and_policies_see_the_partition_too(c):
+    query = "SELECT * FROM event WHERE tableoid <> 'monday'::regclass"
+    agree(c, *(f"CREATE FUNCTION f() RETURNS SETOF event STABLE LANGUAGE sql {body};"
+               " SELECT * FROM f()" for body in (f"AS $${query}$$", f"BEGIN ATOMIC {query}; END")),
+          query + " AND EXISTS (SELECT ctid FROM pg_am)",
+          *(f"""ALTER TABLE event ENABLE ROW LEVEL SECURITY;
+                CREATE POLICY late ON event USING (tableoid::regclass::text <> 'monday');
+                SET ROLE pg_read_all_data; SET nodedb.show_shards = {shown};
+                SELECT day, ctid IS NULL FROM event""" for shown in ("off", "on")))
+
+
+@test
+def the_partitions_are_the_leaves_of_the_tree(c):
+    agree(c, "SELECT * FROM pg_partition_tree('event')", "SELECT pg_partition_tree('monday')",
+          "SELECT * FROM pg_partition_tree('parts')",
+          "CREATE INDEX days ON event (day); SELECT * FROM pg_partition_tree('days')")
+    fails("42P07", c.execute, 1,
+          "CREATE TABLE IF NOT EXISTS monday_1 PARTITION OF event FOR VALUES IN (8)")
+
+
+@test
 def the_tableoid_of_a_shard_is_not_compared_with_its_table(c):
     refuse(c, "DELETE FROM item WHERE tableoid <> 'item'::regclass",
            "DELETE FROM item WHERE tableoid::regclass NOT IN ('monday', 'item')",
            "SELECT ctid FROM event WHERE to_regclass('monday') = tableoid")
+    refuse(c, "SELECT ctid FROM event WHERE tableoid::regclass::text <> 'monday'",
+           "SELECT e.ctid FROM event e JOIN pg_class c ON c.oid = e.tableoid",
+           "SELECT FROM (SELECT tableoid AS o, ctid FROM event) e WHERE o = 'monday'::regclass",
+           "SELECT FROM event WHERE tableoid = 'monday_0'::regclass")
     equal(c.value(1, "SELECT count(*) FROM item WHERE tableoid = 'item_0'::regclass"),
           c.value(1, "SELECT count(*) FROM item_0"))
 

@@ -55,7 +55,7 @@ extern Replacement settings_reload_conf;
 /* locks/blocking_pids.c */
 extern Replacement blocking_pids_list, blocking_pids_include;
 /* shards/listing.c */
-extern Replacement listing_index_definition;
+extern Replacement listing_index_definition, listing_partition_tree;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size, sizes_relation_filepath;
@@ -131,6 +131,7 @@ static const Redirection redirections[] = {
 	{F_PG_ISOLATION_TEST_SESSION_IS_BLOCKED, blocking_pids_include, SINCE_0_7},
 	{F_PG_GET_INDEXDEF_OID, listing_index_definition, SINCE_0_7},
 	{F_PG_GET_INDEXDEF_OID_INT4_BOOL, listing_index_definition, SINCE_0_7},
+	{F_PG_PARTITION_TREE, listing_partition_tree, SINCE_0_7},
 };
 
 static PGFunction originals[lengthof(redirections)];

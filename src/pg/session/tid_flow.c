@@ -73,11 +73,6 @@ static bool names_ctid(Node *node, void *context)
 	return is_ctid(node) || expression_tree_walker(node, names_ctid, context);
 }
 
-bool tid_flow_names_ctid(Query *query)
-{
-	return names_ctid((Node *) query, NULL);
-}
-
 /* ---- expressions ---- */
 
 /* A walker also visits clauses, which have no type. */

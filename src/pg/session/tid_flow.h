@@ -32,7 +32,6 @@ typedef struct TidFlow
 	bool may_use_table_oid; /* false: a tableoid is at most an unused column of a subquery */
 } TidFlow;
 
-extern bool tid_flow_names_ctid(Query *query);
 /* Call this before the planner changes the query. Returns NIL if the query names no ctid. */
 extern List *tid_flow_examine(Query *query);
 /* Keeps that result with the plan, and with its copies. */

@@ -17,6 +17,7 @@ extern void listing_hide_shards(Query *query);
 /* ---- table_oids.c ---- */
 
 extern PlannerHook shard_table_oids_plan;
+extern CallFilter shard_table_oids_wants_call;
 
 /* ---- statements.c ---- */
 

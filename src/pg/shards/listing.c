@@ -29,6 +29,8 @@
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
+#include "executor/executor.h"
+#include "funcapi.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -404,6 +406,55 @@ void listing_hide_shards(Query *query)
 		catalog_view_apply(query, wants_partitions ? VIEW_OF_PARTITIONS : VIEW_OF_TABLES);
 	else if (found.reads_constraints && !found.tests_constraint_parent && !wants_partitions)
 		catalog_view_apply(query, VIEW_OF_CONSTRAINTS);
+}
+
+/* ---- pg_partition_tree() ---- */
+
+enum
+{
+	TREE_RELID,
+	TREE_PARENT,
+	TREE_IS_LEAF,
+	TREE_LEVEL,
+	TREE_COLUMNS
+};
+
+static bool is_sharded_partition(Oid relid)
+{
+	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_INDEX)
+		relid = IndexGetRelation(relid, true);
+	return get_rel_relispartition(relid) && shard_tree_is_sharded(relid);
+}
+
+PG_FUNCTION_INFO_V1(listing_partition_tree);
+
+/* The application's partitions are the leaves. PostgreSQL returns a parent before its children. */
+Datum listing_partition_tree(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
+	List *leaves = NIL;
+
+	InitMaterializedSRF(fcinfo, 0);
+	for (Datum row = pg_partition_tree(fcinfo); result->isDone != ExprEndResult;
+		 row = pg_partition_tree(fcinfo))
+	{
+		Datum values[TREE_COLUMNS];
+		bool nulls[TREE_COLUMNS];
+
+		for (int i = 0; i < TREE_COLUMNS; i++)
+			values[i] =
+				GetAttributeByNum(DatumGetHeapTupleHeader(row), (AttrNumber) (i + 1), &nulls[i]);
+		if (list_member_oid(leaves, DatumGetObjectId(values[TREE_PARENT])))
+			continue;
+		if (!nodedb_show_shards && is_sharded_partition(DatumGetObjectId(values[TREE_RELID])))
+		{
+			leaves = lappend_oid(leaves, DatumGetObjectId(values[TREE_RELID]));
+			values[TREE_IS_LEAF] = BoolGetDatum(true);
+		}
+		tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+	}
+	result->isDone = ExprSingleResult;
+	return (Datum) 0;
 }
 
 /* ---- pg_get_indexdef() ---- */

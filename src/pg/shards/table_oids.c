@@ -1,20 +1,23 @@
 /*
  * table_oids.c: makes tableoid name the application's partition instead of its shard.
  *
- * It still names the shard in a statement that also has a ctid, because only that pair identifies a
- * row. It also does in a table that has no partitions of its own, as in release 0.6. Comparing it
- * with a sharded table is then refused, because no row would match.
+ * It still names the shard if the statement has the ctid of a sharded table, because only that pair
+ * identifies a row. Such a statement is refused if it may expect a partition. In a table without
+ * partitions of its own, tableoid always names the shard, as in release 0.6.
  *
- * Invariant: within one statement, all uses of a table's tableoid have the same meaning.
+ * Invariants:
+ * 1. Within one statement, all uses of a table's tableoid have the same meaning.
+ * 2. A policy counts as a statement of its own, so a query cannot change what it means.
  */
 #include "as_table.h"
 
-#include "session/tid_flow.h"
 #include "shard_tree.h"
 #include "util/hash_table.h"
 #include "util/rights.h"
+#include "util/user_code.h"
 
 #include "access/sysattr.h"
+#include "catalog/catalog.h"
 #include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -23,6 +26,8 @@
 #include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
 #include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
 typedef struct ShardTable
@@ -57,12 +62,41 @@ typedef struct Mapping
 {
 	List *queries; /* the current query, then those around it */
 	ParamListInfo parameters;
-	bool names_ctid;
+	AttrNumber sought; /* by names_sharded_column() */
+	bool names_ctid;   /* of a table with shards */
+	bool shows_shards; /* nothing is mapped or refused */
+	Oid partitioned;   /* a table with sharded partitions whose tableoid is named */
+	bool
+		expects_partition; /* it reads a table's name or a catalog, or compares a sharded table's OID */
+	bool expects_shard; /* it compares the OID of a partition's shard */
 } Mapping;
 
-static bool is_table_oid(const Node *node)
+/* ---- system columns ---- */
+
+static bool is_column(const Node *node, AttrNumber number)
 {
-	return IsA(node, Var) && ((const Var *) node)->varattno == TableOidAttributeNumber;
+	return IsA(node, Var) && ((const Var *) node)->varattno == number;
+}
+
+static const RangeTblEntry *source_of(const Var *column, const Mapping *mapping)
+{
+	const Query *query = list_nth(mapping->queries, (int) column->varlevelsup);
+
+	return rt_fetch(column->varno, query->rtable);
+}
+
+/* If the expression is that column of a table with shards, this returns the table. */
+static Oid find_table(const Node *node, AttrNumber number, const Mapping *mapping)
+{
+	const RangeTblEntry *table =
+		is_column(node, number) ? source_of((const Var *) node, mapping) : NULL;
+	const ListCell *cell;
+
+	if (table != NULL && table->relkind == RELKIND_PARTITIONED_TABLE)
+		foreach (cell, shard_tree_leaves(table->relid))
+			if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE)
+				return table->relid;
+	return InvalidOid;
 }
 
 static bool names_table_oid(Node *node, void *unused)
@@ -71,73 +105,143 @@ static bool names_table_oid(Node *node, void *unused)
 		return false;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, names_table_oid, NULL, QTW_IGNORE_JOINALIASES);
-	return is_table_oid(node) || expression_tree_walker(node, names_table_oid, NULL);
+	return is_column(node, TableOidAttributeNumber) ||
+		   expression_tree_walker(node, names_table_oid, NULL);
 }
 
-/* Returns the table whose tableoid the expression is, if it has shards. */
-static Oid find_table_with_shards(const Node *node, const Mapping *mapping)
+static bool names_sharded_column(Node *node, Mapping *mapping)
 {
-	const Var *column = (const Var *) node;
-	const Query *query;
-	const RangeTblEntry *table;
-	const ListCell *cell;
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+	{
+		Mapping inner = {lcons(node, list_copy(mapping->queries)), .sought = mapping->sought};
 
-	if (!is_table_oid(node))
-		return InvalidOid;
-	query = list_nth(mapping->queries, (int) column->varlevelsup);
-	table = rt_fetch(column->varno, query->rtable);
-	if (table->relkind == RELKIND_PARTITIONED_TABLE)
-		foreach (cell, shard_tree_leaves(table->relid))
-			if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE)
-				return table->relid;
-	return InvalidOid;
+		return query_tree_walker((Query *) node, names_sharded_column, &inner,
+								 QTW_IGNORE_JOINALIASES);
+	}
+	return OidIsValid(find_table(node, mapping->sought, mapping)) ||
+		   expression_tree_walker(node, names_sharded_column, mapping);
 }
 
-static void refuse_if_sharded(Oid relid)
+/* ---- what the statement expects ---- */
+
+pg_noreturn static void refuse_table_oid(Oid relid, bool names_shard)
 {
-	if (shard_tree_is_sharded(relid))
-		ereport(ERROR,
-				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-				 errmsg("cannot compare tableoid with sharded table \"%s\"", get_rel_name(relid)),
-				 errdetail("In this statement, tableoid names the shard that holds the row."),
-				 errhint("Name that table in FROM instead, or compare the partition key.")));
+	ereport(
+		ERROR,
+		(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+		 errmsg("cannot use tableoid of sharded table \"%s\" in this way", get_rel_name(relid)),
+		 names_shard
+			 ? errdetail(
+				   "Here tableoid names the row's shard, but the statement may expect its table.")
+			 : errdetail("Without ctid, tableoid names the row's partition, but the statement "
+						 "expects a shard."),
+		 errhint("Name the partition in FROM, or compare the partition key. To work with shards, "
+				 "set nodedb.show_shards.")));
 }
 
-static void check_comparison(const Node *column, Node *other, const Mapping *mapping)
+/* The OIDs in an operand, if they are known now. */
+static List *estimate_oids(Node *operand, const Mapping *mapping)
 {
 	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = mapping->parameters};
 	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
+	Oid type = exprType(operand);
+	List *oids = NIL;
 	const Const *value;
 	ArrayIterator elements;
 	NullableDatum element;
 
-	while (IsA(column, RelabelType))
-		column = (const Node *) ((const RelabelType *) column)->arg;
-	if (!OidIsValid(find_table_with_shards(column, mapping)) || contain_var_clause(other) ||
-		contain_subplans(other))
-		return;
-	value = (const Const *) estimate_expression_value(&root, other);
+	if ((type != OIDOID && type != OIDARRAYOID) || contain_var_clause(operand) ||
+		contain_subplans(operand))
+		return NIL;
+	value = (const Const *) estimate_expression_value(&root, operand);
 	if (!IsA(value, Const) || value->constisnull)
-		return;
-	if (value->consttype == OIDOID)
-		refuse_if_sharded(DatumGetObjectId(value->constvalue));
-	if (value->consttype != OIDARRAYOID)
-		return;
+		return NIL;
+	if (type == OIDOID)
+		return list_make1_oid(DatumGetObjectId(value->constvalue));
 	elements = array_create_iterator(DatumGetArrayTypeP(value->constvalue), 0, NULL);
 	while (array_iterate(elements, &element.value, &element.isnull))
-		refuse_if_sharded(DatumGetObjectId(element.value));
+		oids = list_append_unique_oid(oids, DatumGetObjectId(element.value));
+	return oids;
 }
 
-static List *list_operands(const Node *node)
+static void note_comparison(const Node *column, Node *other, Mapping *mapping)
 {
+	const ListCell *cell;
+
+	while (IsA(column, RelabelType))
+		column = (const Node *) ((const RelabelType *) column)->arg;
+	foreach (cell, estimate_oids(other, mapping))
+	{
+		Oid relid = lfirst_oid(cell);
+		bool is_sharded = shard_tree_is_sharded(relid);
+
+		if (is_sharded && OidIsValid(find_table(column, TableOidAttributeNumber, mapping)))
+			refuse_table_oid(relid, true);
+		mapping->expects_partition |= is_sharded;
+		mapping->expects_shard |=
+			shard_tree_is_shard(relid) && get_rel_relispartition(shard_tree_parent(relid));
+	}
+}
+
+static void note_expression(const Node *node, Mapping *mapping)
+{
+	const List *operands = NIL;
+
 	if (IsA(node, OpExpr) || IsA(node, DistinctExpr))
-		return ((const OpExpr *) node)->args;
-	return IsA(node, ScalarArrayOpExpr) ? ((const ScalarArrayOpExpr *) node)->args : NIL;
+		operands = ((const OpExpr *) node)->args;
+	else if (IsA(node, ScalarArrayOpExpr))
+		operands = ((const ScalarArrayOpExpr *) node)->args;
+	else if (IsA(node, CoerceViaIO))
+		mapping->expects_partition |=
+			exprType((Node *) ((const CoerceViaIO *) node)->arg) == REGCLASSOID;
+	else if (IsA(node, Var) && source_of((const Var *) node, mapping)->rtekind == RTE_RELATION)
+		mapping->expects_partition |=
+			IsCatalogRelationOid(source_of((const Var *) node, mapping)->relid);
+	else if (IsA(node, Const) && ((const Const *) node)->consttype == REGCLASSOID)
+		mapping->expects_partition |=
+			shard_tree_is_sharded(DatumGetObjectId(((const Const *) node)->constvalue));
+	else if (IsA(node, FuncExpr))
+		mapping->expects_partition |= ((const FuncExpr *) node)->funcid == F_PG_PARTITION_TREE;
+	if (list_length(operands) == 2)
+	{
+		note_comparison(linitial(operands), lsecond(operands), mapping);
+		note_comparison(lsecond(operands), linitial(operands), mapping);
+	}
+}
+
+/* ---- the statement ---- */
+
+static Node *map_table_oids(Node *node, Mapping *mapping);
+
+static Node *map_statement(Node *node, const Mapping *around)
+{
+	Mapping mapping = {list_copy(around->queries), around->parameters,
+					   SelfItemPointerAttributeNumber};
+
+	mapping.names_ctid = names_sharded_column(node, &mapping);
+	mapping.shows_shards = nodedb_show_shards && IsA(node, Query);
+	node = IsA(node, Query) ? map_table_oids(node, &mapping)
+							: expression_tree_mutator(node, map_table_oids, &mapping);
+	if (OidIsValid(mapping.partitioned) &&
+		(mapping.names_ctid ? mapping.expects_partition : mapping.expects_shard))
+		refuse_table_oid(mapping.partitioned, mapping.names_ctid);
+	return node;
+}
+
+static bool is_policy(const Node *node, const Query *query)
+{
+	const ListCell *cell;
+
+	foreach (cell, IsA(node, List) ? query->rtable : NIL)
+		if (node == (Node *) lfirst_node(RangeTblEntry, cell)->securityQuals)
+			return true;
+	return IsA(node, WithCheckOption);
 }
 
 static Node *map_table_oids(Node *node, Mapping *mapping)
 {
-	const List *operands;
 	Oid table;
 
 	if (node == NULL)
@@ -145,34 +249,56 @@ static Node *map_table_oids(Node *node, Mapping *mapping)
 	if (IsA(node, Query))
 	{
 		mapping->queries = lcons(node, mapping->queries);
-		node = (Node *) query_tree_mutator((Query *) node, map_table_oids, mapping,
-										   QTW_DONT_COPY_QUERY);
+		(void) query_tree_mutator((Query *) node, map_table_oids, mapping, QTW_DONT_COPY_QUERY);
 		mapping->queries = list_delete_first(mapping->queries);
 		return node;
 	}
-	table = mapping->names_ctid ? InvalidOid : find_table_with_shards(node, mapping);
+	if (is_policy(node, linitial(mapping->queries)))
+		return map_statement(node, mapping);
+	if (mapping->shows_shards)
+		return expression_tree_mutator(node, map_table_oids, mapping);
+	table = find_table(node, TableOidAttributeNumber, mapping);
 	if (OidIsValid(table) && (get_rel_relispartition(table) || !shard_tree_is_sharded(table)))
-		return (Node *) makeFuncExpr(shard_tree_function("shard_table_oid"), OIDOID,
-									 list_make1(node), InvalidOid, InvalidOid,
-									 COERCE_EXPLICIT_CALL);
-	node = expression_tree_mutator(node, map_table_oids, mapping);
-	operands = list_operands(node);
-	if (list_length(operands) == 2)
 	{
-		check_comparison(linitial(operands), lsecond(operands), mapping);
-		check_comparison(lsecond(operands), linitial(operands), mapping);
+		mapping->partitioned = table;
+		if (!mapping->names_ctid)
+			return (Node *) makeFuncExpr(shard_tree_function("shard_table_oid"), OIDOID,
+										 list_make1(node), InvalidOid, InvalidOid,
+										 COERCE_EXPLICIT_CALL);
 	}
+	node = expression_tree_mutator(node, map_table_oids, mapping);
+	note_expression(node, mapping);
 	return node;
 }
 
 PlannedStmt *shard_table_oids_plan(Query *query, PlannerCall *call)
 {
-	if (!nodedb_show_shards && names_table_oid((Node *) query, NULL) && !rights_are_nodedbs() &&
-		shard_tree_is_supported())
-	{
-		Mapping mapping = {.parameters = call->params, .names_ctid = tid_flow_names_ctid(query)};
+	Mapping outside = {.parameters = call->params, .sought = TableOidAttributeNumber};
 
-		(void) map_table_oids((Node *) query, &mapping);
-	}
+	if (names_sharded_column((Node *) query, &outside) && !rights_are_nodedbs() &&
+		shard_tree_is_supported())
+		(void) map_statement((Node *) query, &outside);
 	return planner_next(query, call);
+}
+
+/* The planner inlines a set-returning SQL function after all its hooks have seen the query. */
+bool shard_table_oids_wants_call(Oid function)
+{
+	HeapTuple row;
+	Datum body;
+	bool is_text;
+	bool is_wanted;
+	const char *source;
+
+	if (function < FirstNormalObjectId || user_code_language(function) != SQLlanguageId ||
+		!get_func_retset(function))
+		return false;
+	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	body = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosqlbody, &is_text);
+	source = TextDatumGetCString(
+		is_text ? SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool){false}) : body);
+	is_wanted = is_text ? strcasestr(source, "tableoid") != NULL
+						: names_table_oid(stringToNode(source), NULL);
+	ReleaseSysCache(row);
+	return is_wanted;
 }
