@@ -334,7 +334,7 @@ void row_locks_value_found(void)
 {
 }
 
-void row_locks_before_insert(Relation rel, TupleTableSlot *row)
+void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_fails)
 {
 }
 
