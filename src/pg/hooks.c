@@ -199,7 +199,7 @@ static const CallWatcher call_watchers[] = {
 	{folding_wants_call, folding_wrap_call},
 	/* Skips the validator of a foreign-data wrapper in a replay. */
 	{foreign_data_wants_call, foreign_data_wrap_call},
-	/* Prevents the inlining of a query that uses tableoid. */
+	/* Prevents the inlining of a query that uses tableoid or xmin. */
 	{shard_table_oids_wants_call, NULL},
 	/* Gives a STABLE function one view. */
 	{read_stable_wants_call, read_stable_wrap_call},

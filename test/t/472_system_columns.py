@@ -124,7 +124,9 @@ def a_cursor_does_not_miss_a_row_that_has_changed_shards(c):
 @test
 def the_xmin_of_a_remote_row_has_no_age(c):
     refuse(c, "SELECT age(xmin) FROM item", "SELECT id FROM item ORDER BY xmin::text::bigint",
-           "DELETE FROM event WHERE age(xmin) > 100")
+           "DELETE FROM event WHERE age(xmin) > 100",
+           "CREATE FUNCTION f() RETURNS SETOF int STABLE LANGUAGE sql"
+           " AS 'SELECT age(xmin) FROM item'; SELECT * FROM f()")
     agree(c, "UPDATE item SET n = 1 RETURNING age(xmin)")
 
 

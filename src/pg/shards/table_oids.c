@@ -99,14 +99,16 @@ static Oid find_table(const Node *node, AttrNumber number, const Mapping *mappin
 	return InvalidOid;
 }
 
-static bool names_table_oid(Node *node, void *unused)
+static bool names_checked_column(Node *node, void *unused)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, names_table_oid, NULL, QTW_IGNORE_JOINALIASES);
+		return query_tree_walker((Query *) node, names_checked_column, NULL,
+								 QTW_IGNORE_JOINALIASES);
 	return is_column(node, TableOidAttributeNumber) ||
-		   expression_tree_walker(node, names_table_oid, NULL);
+		   is_column(node, MinTransactionIdAttributeNumber) ||
+		   expression_tree_walker(node, names_checked_column, NULL);
 }
 
 static bool names_sharded_column(Node *node, Mapping *mapping)
@@ -281,7 +283,7 @@ PlannedStmt *shard_table_oids_plan(Query *query, PlannerCall *call)
 	return planner_next(query, call);
 }
 
-/* The planner inlines a set-returning SQL function after all its hooks have seen the query. */
+/* Neither this file nor activity/xids.c would see the query of an inlined function. */
 bool shard_table_oids_wants_call(Oid function)
 {
 	HeapTuple row;
@@ -297,8 +299,9 @@ bool shard_table_oids_wants_call(Oid function)
 	body = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosqlbody, &is_text);
 	source = TextDatumGetCString(
 		is_text ? SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool){false}) : body);
-	is_wanted = is_text ? strcasestr(source, "tableoid") != NULL
-						: names_table_oid(stringToNode(source), NULL);
+	is_wanted = is_text
+					? strcasestr(source, "tableoid") != NULL || strcasestr(source, "xmin") != NULL
+					: names_checked_column(stringToNode(source), NULL);
 	ReleaseSysCache(row);
 	return is_wanted;
 }
