@@ -9,7 +9,7 @@ import re
 from harness import equal, fails, fixture, long_test, main, setup, test
 import replicas
 from cluster import poll
-from lock_sessions import Load
+from lock_sessions import Load, Sessions
 from postgres import MAJOR
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 import untidy
@@ -418,6 +418,20 @@ def attaching_a_partition_admits_readers(c):
                 reader.execute(count + "; COMMIT")
         equal(count_shards(c, f"added{month}"), [3])
     make(c, "DROP TABLE report")
+
+
+@test
+def attaching_waits_for_the_readers_of_the_default_partition(c):
+    create_monthly(c, "rotated")
+    make(c, "CREATE TABLE rest PARTITION OF rotated DEFAULT", "CREATE TABLE fresh (LIKE rotated)")
+    for node in c:
+        with Sessions(c) as s:
+            reader, admin = s.on(node, "BEGIN; DECLARE c CURSOR FOR TABLE rotated"), s.on(1)
+            admin.wait_for(reader, f"BEGIN; {UNDER_LOCK}; ALTER TABLE rotated"
+                                   " ATTACH PARTITION fresh FOR VALUES IN (1); ROLLBACK")
+            reader.run("FETCH ALL c; COMMIT")
+            equal(admin.outcome(), "ok")
+    make(c, "DROP TABLE rotated, fresh")
 
 
 @test

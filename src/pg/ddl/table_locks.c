@@ -29,6 +29,7 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
@@ -48,11 +49,17 @@
 
 /* ---- modes ---- */
 
-static bool is_partition_of(Oid relid, RangeVar *name)
+static bool is_partition_of(Oid relid, Oid top)
 {
-	Oid top = RangeVarGetRelid(name, NoLock, true);
-
 	return OidIsValid(top) && list_member_oid(find_all_inheritors(top, NoLock, NULL), relid);
+}
+
+/* ATTACH PARTITION checks the rows of the new partition, and those of the default partition. */
+static bool is_checked_by_attach(Oid relid, const AlterTableStmt *stmt, const PartitionCmd *attach)
+{
+	return is_partition_of(relid, RangeVarGetRelid(attach->name, NoLock, true)) ||
+		   is_partition_of(
+			   relid, get_default_partition_oid(RangeVarGetRelid(stmt->relation, NoLock, true)));
 }
 
 static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
@@ -61,8 +68,9 @@ static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 
 	/* Writers of the other partitions are excluded too, because their routing changes. */
 	if (first->subtype == AT_AttachPartition)
-		return is_partition_of(relid, ((PartitionCmd *) first->def)->name) ? AccessExclusiveLock
-																		   : ShareRowExclusiveLock;
+		return is_checked_by_attach(relid, stmt, (PartitionCmd *) first->def)
+				   ? AccessExclusiveLock
+				   : ShareRowExclusiveLock;
 	if (first->subtype == AT_DetachPartition)
 		return AccessExclusiveLock;
 	return Max(ShareRowExclusiveLock, AlterTableGetLockLevel(stmt->cmds));
