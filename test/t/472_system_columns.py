@@ -85,6 +85,10 @@ def the_tableoid_of_a_shard_is_not_compared_with_its_table(c):
     refuse(c, "SELECT ctid FROM event WHERE tableoid::regclass::text <> 'monday'",
            "SELECT e.ctid FROM event e JOIN pg_class c ON c.oid = e.tableoid",
            "SELECT FROM (SELECT tableoid AS o, ctid FROM event) e WHERE o = 'monday'::regclass",
+           "DELETE FROM event WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM event"
+           " WHERE tableoid <> (SELECT to_regclass('monday')))",
+           "DELETE FROM event a USING event b WHERE a.tableoid = b.tableoid AND a.ctid < b.ctid",
+           "SELECT min(ctid) FROM event GROUP BY tableoid",
            "SELECT FROM event WHERE tableoid = 'monday_0'::regclass")
     equal(c.value(1, "SELECT count(*) FROM item WHERE tableoid = 'item_0'::regclass"),
           c.value(1, "SELECT count(*) FROM item_0"))

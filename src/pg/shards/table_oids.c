@@ -18,6 +18,7 @@
 
 #include "access/sysattr.h"
 #include "catalog/catalog.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -69,6 +70,7 @@ typedef struct Mapping
 	bool
 		expects_partition; /* it reads a table's name or a catalog, or compares a sharded table's OID */
 	bool expects_shard; /* it compares the OID of a partition's shard */
+	int unpaired_count; /* comparisons of OIDs, minus equality tests of tuple IDs */
 } Mapping;
 
 /* ---- system columns ---- */
@@ -204,10 +206,18 @@ static void note_expression(const Node *node, Mapping *mapping)
 	else if (IsA(node, Const) && ((const Const *) node)->consttype == REGCLASSOID)
 		mapping->expects_partition |=
 			shard_tree_is_sharded(DatumGetObjectId(((const Const *) node)->constvalue));
+	else if (IsA(node, Aggref)) /* min(ctid) would keep one duplicate in each shard */
+		mapping->expects_partition |= ((const Aggref *) node)->aggtype == TIDOID;
 	else if (IsA(node, FuncExpr))
 		mapping->expects_partition |= ((const FuncExpr *) node)->funcid == F_PG_PARTITION_TREE;
 	if (list_length(operands) == 2)
 	{
+		Oid test = IsA(node, ScalarArrayOpExpr) ? ((const ScalarArrayOpExpr *) node)->opno
+												: ((const OpExpr *) node)->opno;
+
+		mapping->unpaired_count += exprType(linitial(operands)) == OIDOID;
+		mapping->unpaired_count -=
+			test == TIDEqualOperator || get_negator(test) == TIDEqualOperator;
 		note_comparison(linitial(operands), lsecond(operands), mapping);
 		note_comparison(lsecond(operands), linitial(operands), mapping);
 	}
@@ -226,6 +236,7 @@ static Node *map_statement(Node *node, const Mapping *around)
 	mapping.shows_shards = nodedb_show_shards && IsA(node, Query);
 	node = IsA(node, Query) ? map_table_oids(node, &mapping)
 							: expression_tree_mutator(node, map_table_oids, &mapping);
+	mapping.expects_partition |= mapping.unpaired_count > 0;
 	if (OidIsValid(mapping.partitioned) &&
 		(mapping.names_ctid ? mapping.expects_partition : mapping.expects_shard))
 		refuse_table_oid(mapping.partitioned, mapping.names_ctid);
