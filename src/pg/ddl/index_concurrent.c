@@ -1774,8 +1774,8 @@ bool ddl_start_builder(void)
 	{
 		restarts = (Restarts){0};
 		no_worker_since = 0;
-		/* Only the home database has a periodic check for sessions that are gone. */
-		return !work.has_rows || databases_current_is_home();
+		/* Other builds wait for the rows of a session that is gone, so keep looking. */
+		return !work.has_rows;
 	}
 	if (worker_is_running(&running) || worker_is_connected(WORKER_INDEX_BUILDER))
 		return false; /* it may have looked before this row came: look again */
