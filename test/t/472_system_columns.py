@@ -88,6 +88,9 @@ def the_tableoid_of_a_shard_is_not_compared_with_its_table(c):
            "DELETE FROM event WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM event"
            " WHERE tableoid <> (SELECT to_regclass('monday')))",
            "DELETE FROM event a USING event b WHERE a.tableoid = b.tableoid AND a.ctid < b.ctid",
+           "SELECT ctid FROM event WHERE pg_table_is_visible(tableoid)",
+           "SELECT DISTINCT ON (tableoid) ctid FROM event",
+           "SELECT ctid, row_number() OVER (PARTITION BY tableoid) FROM event",
            "SELECT min(ctid) FROM event GROUP BY tableoid",
            "SELECT FROM event WHERE tableoid = 'monday_0'::regclass")
     equal(c.value(1, "SELECT count(*) FROM item WHERE tableoid = 'item_0'::regclass"),

@@ -28,7 +28,6 @@
 #include "parser/parsetree.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
 typedef struct ShardTable
@@ -63,14 +62,13 @@ typedef struct Mapping
 {
 	List *queries; /* the current query, then those around it */
 	ParamListInfo parameters;
-	AttrNumber sought; /* by names_sharded_column() */
-	bool names_ctid;   /* of a table with shards */
-	bool shows_shards; /* nothing is mapped or refused */
-	Oid partitioned;   /* a table with sharded partitions whose tableoid is named */
-	bool
-		expects_partition; /* it reads a table's name or a catalog, or compares a sharded table's OID */
-	bool expects_shard; /* it compares the OID of a partition's shard */
-	int unpaired_count; /* comparisons of OIDs, minus equality tests of tuple IDs */
+	AttrNumber sought;		/* by names_sharded_column() */
+	bool names_ctid;		/* of a table with shards */
+	bool shows_shards;		/* nothing is mapped or refused */
+	Oid partitioned;		/* a table with sharded partitions whose tableoid is named */
+	bool expects_partition; /* it may use tableoid for more than identifying a row */
+	bool expects_shard;		/* it compares the OID of a partition's shard */
+	int unpaired_count;		/* comparisons of OIDs, minus equality tests of tuple IDs */
 } Mapping;
 
 /* ---- system columns ---- */
@@ -189,6 +187,27 @@ static void note_comparison(const Node *column, Node *other, Mapping *mapping)
 	}
 }
 
+static bool has_oid(const List *expressions)
+{
+	const ListCell *cell;
+
+	foreach (cell, expressions)
+		if (exprType(lfirst(cell)) == OIDOID || exprType(lfirst(cell)) == REGCLASSOID)
+			return true;
+	return false;
+}
+
+/* Such a query would choose rows in each shard instead of each partition. */
+static bool ranks_by_oid(const Query *query)
+{
+	List *keys = query->hasDistinctOn ? query->distinctClause : NIL;
+	const ListCell *cell;
+
+	foreach (cell, query->windowClause)
+		keys = list_concat_copy(keys, lfirst_node(WindowClause, cell)->partitionClause);
+	return has_oid(get_sortgrouplist_exprs(keys, query->targetList));
+}
+
 static void note_expression(const Node *node, Mapping *mapping)
 {
 	const List *operands = NIL;
@@ -209,7 +228,9 @@ static void note_expression(const Node *node, Mapping *mapping)
 	else if (IsA(node, Aggref)) /* min(ctid) would keep one duplicate in each shard */
 		mapping->expects_partition |= ((const Aggref *) node)->aggtype == TIDOID;
 	else if (IsA(node, FuncExpr))
-		mapping->expects_partition |= ((const FuncExpr *) node)->funcid == F_PG_PARTITION_TREE;
+		mapping->expects_partition |=
+			has_oid(((const FuncExpr *) node)->args) &&
+			get_func_namespace(((const FuncExpr *) node)->funcid) != nodedb_schema_oid();
 	if (list_length(operands) == 2)
 	{
 		Oid test = IsA(node, ScalarArrayOpExpr) ? ((const ScalarArrayOpExpr *) node)->opno
@@ -261,6 +282,7 @@ static Node *map_table_oids(Node *node, Mapping *mapping)
 		return NULL;
 	if (IsA(node, Query))
 	{
+		mapping->expects_partition |= ranks_by_oid((Query *) node);
 		mapping->queries = lcons(node, mapping->queries);
 		(void) query_tree_mutator((Query *) node, map_table_oids, mapping, QTW_DONT_COPY_QUERY);
 		mapping->queries = list_delete_first(mapping->queries);
