@@ -110,9 +110,10 @@ def a_key_may_be_retyped_and_belong_to_time_partitions(c):
         s.execute("""SET nodedb.shard_online_size = '8kB'; CREATE TABLE big (LIKE log);
             INSERT INTO big SELECT i, i, 19 FROM generate_series(1, 500) i""")
         s.execute("ALTER TABLE log ATTACH PARTITION big FOR VALUES FROM (19) TO (29)")
-        equal(s.value("SELECT count(DISTINCT tableoid) FROM big"), "1")
+        shards = "SET LOCAL nodedb.show_shards = on; SELECT count(DISTINCT tableoid) FROM big"
+        equal(s.value(shards), "1")
         s.execute("SELECT nodedb.create_distributed_table('log', 't', 2)")
-        equal(s.value("SELECT count(DISTINCT tableoid) FROM big"), "2")
+        equal(s.value(shards), "2")
         fails("23505", s.execute, "INSERT INTO log VALUES (1, 3, 19)")
         s.execute("DROP TABLE log, remark")
 
