@@ -379,7 +379,8 @@ static void choose_victims(Locks *locks, Search *s)
 
 /*
  * As on one server, a holder of a table passes the request that waits for it. That request keeps its
- * places in the nodes' queues, and cannot finish while the holder has its first lock.
+ * place in the other nodes' queues, but can lose it on the holder's node. It cannot finish while
+ * the holder has its first lock.
  */
 static void pass_upgrades(LockServer *server, Search *s)
 {
