@@ -50,7 +50,8 @@ listen database
 {servers}
 listen database_with_affinity
     bind {host}:{affinity_port}
-    balance roundrobin
+    balance source
+    hash-type consistent
     stick-table type ipv6 size 100k
     stick on src
 {servers}

@@ -354,7 +354,7 @@ def haproxy(c, sticky):
     conf = conf.replace("bind :5433", "bind 127.0.0.1:%d" % port)
     conf = re.sub(r"timeout (check|connect) \w+", r"timeout \1 30s", conf)    # for a busy machine
     with open(path, "w") as file:
-        file.write(conf if sticky else re.sub(r"(?m)^ *stick.*\n", "", conf))
+        file.write(conf if sticky else re.sub(r"(?m)^ *(stick|balance).*\n", "", conf))
 
     def listens():
         with socket.socket() as probe:
@@ -408,7 +408,7 @@ def cancel_requests_work_through_the_documented_haproxy(c):
             first = node_of(c, session.pid)
             for _ in range(3):
                 cancel_works(session)
-        equal({node_for_address(c, port, "127.0.0.%d" % n) for n in range(2, 5)}, {"1", "2", "3"})
+        equal({node_for_address(c, port, "127.0.0.%d" % n) for n in range(2, 9)}, {"1", "2", "3"})
 
         # The client moves when its node fails, and stays there when the old node is back.
         c.stop(first)
