@@ -34,6 +34,8 @@ def write_log(c: Cluster, megabytes: int) -> None:
 @fixture
 def table(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE big (t text)")
+    c.restart(1)  # Otherwise the setup's last DROP keeps the reserve open for ten seconds.
+    c.wait_ready()
 
 
 @test

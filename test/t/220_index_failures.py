@@ -668,10 +668,11 @@ def online_sharding_and_a_repair_watch_the_keys(c):
 def a_repair_and_online_sharding_use_the_search_path_of_the_build(c):
     """app.abs() must not take the place of the built-in function."""
     path = "SET search_path = public, app; SET enable_seqscan = off; SET jit = off;"
+    schema = "app." if MAJOR >= 17 else ""  # Since 17, a build ignores the search_path.
     function = "CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT %s';"
     c.execute(1, "CREATE SCHEMA app;" + path + function % ("app.abs", "0")
               + function % ("app.inner_key", "abs($1) + 1")
-              + function % ("outer_key", "inner_key($1)")
+              + function % ("outer_key", schema + "inner_key($1)")
               + "CREATE TABLE pathed (id int PRIMARY KEY); CREATE INDEX ON pathed (outer_key(id));"
               "INSERT INTO pathed SELECT generate_series(1, 20)")
     c.wait_caught_up()

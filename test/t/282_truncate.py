@@ -10,8 +10,10 @@ import subprocess
 from harness import Cluster, Error, equal, long_test, main, poll, same_everywhere, setup, test
 from cluster import BIN
 from large import applied
+from postgres import MAJOR
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 from scenario import wait_until_blocked
+from skips import skip
 import replicas
 import untidy
 
@@ -338,7 +340,9 @@ def so_do_all_changes_of_privileges(c):
         grant_beside(c, *case)
     with Session(c, 1) as holder, Session(c, 2, "SET lock_timeout = '5s'") as other:
         holder.execute("BEGIN; TRUNCATE acl.t")
-        other.execute("GRANT UPDATE (id) ON acl.t TO grantee; ANALYZE acl.m;"
+        if MAJOR < 18:  # Since 18, PostgreSQL's own GRANT waits for the table.
+            other.execute("GRANT UPDATE (id) ON acl.t TO grantee")
+        other.execute("ANALYZE acl.m;"
                       "ALTER DEFAULT PRIVILEGES IN SCHEMA acl GRANT ALL ON TABLES TO grantee")
         holder.execute("COMMIT")
         for command in ("ALTER TABLE acl.t OWNER TO grantee",
@@ -353,6 +357,8 @@ def so_do_all_changes_of_privileges(c):
 @long_test
 def a_grant_with_too_many_locks_is_certified_against_a_truncate(c):
     """The GRANT's node has not applied the TRUNCATE when the GRANT is proposed."""
+    if MAJOR >= 18:
+        skip("since PostgreSQL 18, GRANT itself keeps a lock on each table that it names")
     make_acl_schema(c)
     count = int(c.value(2, "SELECT current_setting('max_locks_per_transaction')::int"
                            " * (current_setting('max_connections')::int"
