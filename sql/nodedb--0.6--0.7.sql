@@ -215,10 +215,17 @@ COMMENT ON FUNCTION shard_parent_name IS 'Names the table of a shard for pg_dump
 CREATE FUNCTION shard_table_oid(relation oid) RETURNS oid
 	AS 'MODULE_PATHNAME', 'nodedb_shard_table_oid' LANGUAGE C STABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION shard_table_oid IS 'Replaces a shard by its table in tableoid (internal).';
+CREATE FUNCTION numbered_ctid(relation oid, stored tid) RETURNS tid
+	AS 'MODULE_PATHNAME', 'nodedb_numbered_ctid' LANGUAGE C STABLE STRICT LEAKPROOF PARALLEL SAFE;
+COMMENT ON FUNCTION numbered_ctid IS 'Makes a ctid unique across shards (internal).';
+CREATE FUNCTION stored_ctid(remainder int, numbered tid) RETURNS tid
+	AS 'MODULE_PATHNAME', 'nodedb_stored_ctid' LANGUAGE C IMMUTABLE STRICT LEAKPROOF PARALLEL SAFE;
+COMMENT ON FUNCTION stored_ctid IS 'Reverses numbered_ctid() for one shard (internal).';
 CREATE FUNCTION enum_label_hash(value anyenum, seed bigint) RETURNS bigint
 	AS 'MODULE_PATHNAME', 'nodedb_enum_label_hash' LANGUAGE C IMMUTABLE STRICT PARALLEL SAFE;
 COMMENT ON FUNCTION enum_label_hash IS 'Hashes an enum distribution column (internal).';
-GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, shard_table_oid, enum_label_hash TO PUBLIC;
+GRANT EXECUTE ON FUNCTION shard_view, shard_parent_name, shard_table_oid, numbered_ctid, stored_ctid,
+	enum_label_hash TO PUBLIC;
 CREATE OPERATOR CLASS enum_label_ops FOR TYPE anyenum USING hash AS
 	OPERATOR 1 pg_catalog.= (anyenum, anyenum), FUNCTION 2 enum_label_hash(anyenum, bigint);
 

@@ -172,19 +172,19 @@ static ExecutorRow inner_executor_rows[] = {
 };
 
 static PlannerHook *const inner_planner_rows[] = {
-	global_index_plan,		/* shows the partition keys that a command has hidden */
-	shard_statements_plan,	/* hides shards from listings, and includes them despite ONLY */
-	shard_table_oids_plan,	/* makes tableoid name a partition instead of its shard */
-	tenant_plan,			/* plans one shard, and runs the rest again for each other one */
-	row_access_plan,		/* shows the real rows of remote tables inside a schema change */
-	extension_queries_plan, /* keeps the roles that an extension's script reads unchanged */
-	xids_plan,				/* reports statements that rely on transaction IDs across nodes */
-	rewrite_plan,			/* turns identity columns into calls of nextval() */
-	read_deferred_plan,		/* confirms reads before an error leaves, and follows tuple IDs */
-	foreign_key_query_plan, /* tells the kinds of foreign key checks apart */
-	pushdown_plan,			/* splits the plan into fragments, and may plan twice */
-	remote_plan,			/* keeps queries that may read remote tables out of parallel workers */
-	index_notes_plan,		/* notes mutable expressions during an index build */
+	global_index_plan,		   /* shows the partition keys that a command has hidden */
+	shard_statements_plan,	   /* hides shards from listings, and includes them despite ONLY */
+	tenant_plan,			   /* plans one shard, and runs the rest again for each other one */
+	row_access_plan,		   /* shows the real rows of remote tables inside a schema change */
+	extension_queries_plan,	   /* keeps the roles that an extension's script reads unchanged */
+	xids_plan,				   /* reports statements that rely on transaction IDs across nodes */
+	rewrite_plan,			   /* turns identity columns into calls of nextval() */
+	read_deferred_plan,		   /* confirms reads before an error leaves, and follows tuple IDs */
+	shard_system_columns_plan, /* hides the shards from ctid and tableoid */
+	foreign_key_query_plan,	   /* tells the kinds of foreign key checks apart */
+	pushdown_plan,			   /* splits the plan into fragments, and may plan twice */
+	remote_plan,	  /* keeps queries that may read remote tables out of parallel workers */
+	index_notes_plan, /* notes mutable expressions during an index build */
 	earlier_planner,
 };
 
@@ -199,8 +199,8 @@ static const CallWatcher call_watchers[] = {
 	{folding_wants_call, folding_wrap_call},
 	/* Skips the validator of a foreign-data wrapper in a replay. */
 	{foreign_data_wants_call, foreign_data_wrap_call},
-	/* Prevents the inlining of a query that uses tableoid or xmin. */
-	{shard_table_oids_wants_call, NULL},
+	/* Prevents the inlining of a query that uses ctid, tableoid or xmin. */
+	{shard_system_columns_wants_call, NULL},
 	/* Gives a STABLE function one view. */
 	{read_stable_wants_call, read_stable_wrap_call},
 	/* Refuses writes in an applier's calls. */
@@ -262,6 +262,7 @@ static void inner_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, Rang
 {
 	if (earlier.pathlist != NULL)
 		earlier.pathlist(root, rel, index, entry);
+	shard_tid_paths_add(root, rel, entry);		/* finds a shard's rows by their numbered ctids */
 	costs_pathlist(root, rel, index, entry);	/* charges for fetching remote rows */
 	position_pathlist(root, rel, index, entry); /* shows an ordered sequence's true position */
 }

@@ -6,27 +6,40 @@
 #include "placement.h"
 #include "util/catalog_scan.h"
 #include "util/hash_partitions.h"
+#include "util/hash_table.h"
+#include "util/relcache_callbacks.h"
 
 #include "catalog/index.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/seclabel.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/varlena.h"
 
 bool nodedb_show_shards;
 bool nodedb_shard_triggers;
 const bool *shard_tree_replayed_mark;
 
-Oid shard_tree_function(const char *name)
+static Oid find_function(const char *name, const oidvector *types)
 {
 	return GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, CStringGetDatum(name),
-						   PointerGetDatum(buildoidvector((Oid[]){OIDOID}, 1)),
-						   ObjectIdGetDatum(nodedb_schema_oid()));
+						   PointerGetDatum(types), ObjectIdGetDatum(nodedb_schema_oid()));
+}
+
+Oid shard_tree_function(const char *name)
+{
+	return find_function(name, buildoidvector((Oid[]){OIDOID}, 1));
+}
+
+Oid shard_tree_tid_function(const char *name, Oid type)
+{
+	return find_function(name, buildoidvector((Oid[]){type, TIDOID}, 2));
 }
 
 Oid shard_tree_parent(Oid relid)
@@ -45,28 +58,27 @@ Oid shard_tree_parent(Oid relid)
 	return parent;
 }
 
-/* Returns 0 unless the name of the partition ends in its remainder. */
-static int modulus_of_shard(Oid partition)
+/* Returns NULL unless the name of the partition ends in its remainder. */
+static PartitionBoundSpec *bound_of_shard(Oid partition)
 {
 	HeapTuple row = SearchSysCache1(RELOID, ObjectIdGetDatum(partition));
 	const char *suffix;
 	Datum stored;
 	bool is_null;
-	int modulus = 0;
+	PartitionBoundSpec *bound = NULL;
 
 	if (row == NULL)
-		return 0;
+		return NULL;
 	suffix = strrchr(NameStr(((Form_pg_class) GETSTRUCT(row))->relname), '_');
 	stored = SysCacheGetAttr(RELOID, row, Anum_pg_class_relpartbound, &is_null);
 	if (suffix != NULL && !is_null)
 	{
-		const PartitionBoundSpec *bound = stringToNode(TextDatumGetCString(stored));
-
-		if (strcmp(suffix, psprintf("_%d", bound->remainder)) == 0)
-			modulus = bound->modulus;
+		bound = stringToNode(TextDatumGetCString(stored));
+		if (strcmp(suffix, psprintf("_%d", bound->remainder)) != 0)
+			bound = NULL;
 	}
 	ReleaseSysCache(row);
-	return modulus;
+	return bound;
 }
 
 bool shard_tree_is_sharded(Oid relid)
@@ -80,11 +92,11 @@ bool shard_tree_is_sharded(Oid relid)
 	foreach (cell, find_inheritance_children(relid, NoLock))
 	{
 		ObjectAddress shard = {RelationRelationId, lfirst_oid(cell), 0};
-		int modulus = modulus_of_shard(shard.objectId);
+		const PartitionBoundSpec *bound = bound_of_shard(shard.objectId);
 
-		if (!nodedb_relid_is_distributed(shard.objectId) || modulus == 0)
+		if (!nodedb_relid_is_distributed(shard.objectId) || bound == NULL)
 			return false;
-		uncovered -= 1.0 / modulus;
+		uncovered -= 1.0 / bound->modulus;
 		is_placed = is_placed || GetSecurityLabel(&shard, PLACEMENT_PROVIDER) != NULL;
 	}
 	return is_placed && uncovered < 0.5 / PG_INT32_MAX;
@@ -101,7 +113,7 @@ List *shard_tree_possible_shards(Oid relid, bool with_any_name)
 		ObjectAddress part = {RelationRelationId, lfirst_oid(cell), 0};
 
 		if (nodedb_relid_is_distributed(part.objectId) &&
-			(with_any_name || modulus_of_shard(part.objectId) != 0 ||
+			(with_any_name || bound_of_shard(part.objectId) != NULL ||
 			 GetSecurityLabel(&part, PLACEMENT_PROVIDER) != NULL))
 			return partitions;
 	}
@@ -169,4 +181,79 @@ bool shard_tree_is_access_note(const char *label)
 {
 	return label != NULL && (strcmp(label, SHARD_TREE_OWN_PRIVILEGES) == 0 ||
 							 strcmp(label, SHARD_TREE_OWN_ROW_SECURITY) == 0);
+}
+
+/* ---- cached answers ---- */
+
+static struct
+{
+	uint64 invalidations;
+	uint64 built_at;
+	bool has_hash_partitions;
+	HTAB *partitions;
+} cache;
+
+static void count_invalidation(Datum arg, Oid relid)
+{
+	cache.invalidations++;
+}
+
+static void refresh_cache(void)
+{
+	uint64 invalidations;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	if (cache.invalidations == 0)
+	{
+		relcache_callbacks_add(count_invalidation);
+		cache.invalidations++;
+	}
+	invalidations = cache.invalidations;
+	if (cache.built_at == invalidations)
+		return;
+	hash_destroy(cache.partitions);
+	cache.partitions = NULL;
+	cache.has_hash_partitions = false;
+	scan = catalog_scan_all(PartitionedRelationId);
+	while (!cache.has_hash_partitions && (row = systable_getnext(scan)) != NULL)
+		cache.has_hash_partitions =
+			((Form_pg_partitioned_table) GETSTRUCT(row))->partstrat == PARTITION_STRATEGY_HASH;
+	catalog_scan_end(scan);
+	cache.partitions = hash_table_create("nodedb shards", 16, sizeof(Oid), sizeof(ShardIdentity),
+										 CacheMemoryContext);
+	cache.built_at = invalidations;
+}
+
+bool shard_tree_may_exist(void)
+{
+	refresh_cache();
+	return cache.has_hash_partitions;
+}
+
+static void remember_identity(Oid relid, Oid table)
+{
+	PartitionBoundSpec *bound = OidIsValid(table) ? bound_of_shard(relid) : NULL;
+	ShardIdentity *known = hash_search(cache.partitions, &relid, HASH_ENTER, NULL);
+
+	*known =
+		bound != NULL ? (ShardIdentity){relid, table, bound->remainder} : (ShardIdentity){relid};
+}
+
+ShardIdentity shard_tree_identify(Oid relid)
+{
+	const ShardIdentity *known;
+	const ListCell *cell;
+	Oid table;
+
+	refresh_cache();
+	known = hash_search(cache.partitions, &relid, HASH_FIND, NULL);
+	if (known != NULL)
+		return *known;
+	table = shard_tree_is_shard(relid) ? shard_tree_parent(relid) : InvalidOid;
+	remember_identity(relid, table);
+	/* Each of them would examine all the others again. */
+	foreach (cell, OidIsValid(table) ? find_inheritance_children(table, NoLock) : NIL)
+		remember_identity(lfirst_oid(cell), table);
+	return *(ShardIdentity *) hash_search(cache.partitions, &relid, HASH_FIND, NULL);
 }

@@ -21,11 +21,20 @@
 #define SHARD_TREE_OWN_PRIVILEGES "own privileges"
 #define SHARD_TREE_OWN_ROW_SECURITY SHARD_TREE_OWN_PRIVILEGES " and row security"
 
+typedef struct ShardIdentity
+{
+	Oid relid;
+	Oid table; /* InvalidOid unless the relation is a shard */
+	int remainder;
+} ShardIdentity;
+
 extern bool nodedb_show_shards;
 extern bool nodedb_shard_triggers;
 
 /* A function of the extension that takes one OID, or InvalidOid if its version is too old. */
 extern Oid shard_tree_function(const char *name);
+/* The same for one that takes a value of the given type and a tid. */
+extern Oid shard_tree_tid_function(const char *name, Oid type);
 
 /*
  * A node that joins has the newest extension, but must replay each command as its origin ran it.
@@ -46,6 +55,10 @@ static inline bool shard_tree_is_supported(void)
 extern Oid shard_tree_parent(Oid relid);
 extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
+/* This is cached, so it can be called for each row. */
+extern ShardIdentity shard_tree_identify(Oid relid);
+/* Whether the database has a table that is partitioned by hash. This is cached too. */
+extern bool shard_tree_may_exist(void);
 /* The partitions, if one is named or labeled like a shard. Release 0.6 labeled none in group 1. */
 extern List *shard_tree_possible_shards(Oid relid, bool with_any_name);
 /* The name of a table or index as the application knows it: for a shard's, that of its parent. */

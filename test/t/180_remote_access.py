@@ -473,8 +473,8 @@ def create_measured_tables(c, placed, sharded):
 def a_backfill_by_page_updates_every_row_or_fails(c):
     pairs = "(tableoid, ctid) IN (SELECT tableoid, ctid FROM {0} WHERE %s)" % PAGE
     for node, table, batch, sqlstate in (
-            (coordinator(c), "filled", PAGE, "55000"), (coordinator(c), "refilled", PAGE, "0A000"),
-            (coordinator(c), "refilled", pairs, "55000"), (replica(c), "refilled", PAGE, "0A000"),
+            (coordinator(c), "filled", PAGE, "55000"), (coordinator(c), "refilled", PAGE, "55000"),
+            (coordinator(c), "refilled", pairs, "55000"), (replica(c), "refilled", PAGE, None),
             (replica(c), "refilled", pairs, None), (replica(c), "filled", PAGE, None)):
         c.execute(node, "DROP TABLE IF EXISTS filled, refilled")
         create_measured_tables(c, "filled", "refilled")

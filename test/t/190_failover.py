@@ -254,7 +254,7 @@ UNSAFE_TESTS = (
 
 
 @test
-def a_tuple_id_alone_is_refused_across_shards(c):
+def a_stored_tuple_id_alone_is_refused_across_shards(c):
     make(c, "CREATE TABLE spread (id int, old bool)",
          "SELECT nodedb.create_distributed_table('spread', 'id', 4)",
          "INSERT INTO spread SELECT g, g <= 2 FROM generate_series(1, 100) g",
@@ -265,6 +265,7 @@ def a_tuple_id_alone_is_refused_across_shards(c):
              " RETURNING old")
     for node in 1, HERE:
         with c.connect(node) as session:
+            session.execute("SET nodedb.show_shards = on")
             for refused in (batch.format("ctid", "ctid"), batch.format("ctid::text", "ctid::text"),
                             batch.format("ctid", "ctid") + ", tableoid",
                             "DELETE FROM spread WHERE ctid IS NOT DISTINCT FROM '(0,1)'",

@@ -81,38 +81,87 @@ def the_partitions_are_the_leaves_of_the_tree(c):
 def the_tableoid_of_a_shard_is_not_compared_with_its_table(c):
     refuse(c, "DELETE FROM item WHERE tableoid <> 'item'::regclass",
            "DELETE FROM item WHERE tableoid::regclass NOT IN ('monday', 'item')",
-           "SELECT ctid FROM event WHERE to_regclass('monday') = tableoid")
-    refuse(c, "SELECT ctid FROM event WHERE tableoid::regclass::text <> 'monday'",
-           "SELECT e.ctid FROM event e JOIN pg_class c ON c.oid = e.tableoid",
-           "SELECT FROM (SELECT tableoid AS o, ctid FROM event) e WHERE o = 'monday'::regclass",
-           "DELETE FROM event WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM event"
-           " WHERE tableoid <> (SELECT to_regclass('monday')))",
-           "DELETE FROM event a USING event b WHERE a.tableoid = b.tableoid AND a.ctid < b.ctid",
-           "SELECT ctid FROM event WHERE pg_table_is_visible(tableoid)",
-           "SELECT DISTINCT ON (tableoid) ctid FROM event",
-           "SELECT ctid, row_number() OVER (PARTITION BY tableoid) FROM event",
-           "SELECT min(ctid) FROM event GROUP BY tableoid",
            "SELECT FROM event WHERE tableoid = 'monday_0'::regclass")
     equal(c.value(1, "SELECT count(*) FROM item WHERE tableoid = 'item_0'::regclass"),
           c.value(1, "SELECT count(*) FROM item_0"))
+    for groups in ("nodedb.table_group(tableoid)) FROM event",
+                   "group_id) FROM event JOIN nodedb.shards ON shard_name = event.tableoid"):
+        equal(c.value(1, "SELECT count(DISTINCT " + groups), "2")
 
 
 @test
-def a_ctid_alone_is_refused_in_a_sharded_partition(c):
-    batch = ("DELETE FROM {0} WHERE day = 1 AND ({1}) IN"
-             " (SELECT {1} FROM {0} WHERE day = 1 LIMIT 1) RETURNING day")
-    for table in "monday", "event":
-        refuse(c, batch.format(table, "ctid"))
-        agree(c, batch.format(table, "tableoid, ctid"),
-              f"DELETE FROM {table} a USING {table} b"
-              " WHERE (a.id, a.day) = (b.id, b.day) AND a.ctid < b.ctid RETURNING a.*")
+def tableoid_keeps_its_meaning_next_to_ctid(c):
+    agree(c, "SELECT id, ctid IS NULL FROM event WHERE tableoid::regclass::text <> 'monday'",
+          "DELETE FROM event WHERE (tableoid, ctid) IN (SELECT tableoid, ctid FROM event"
+          " WHERE tableoid <> (SELECT to_regclass('monday'))) RETURNING *",
+          "DELETE FROM event a USING event b WHERE a.tableoid = b.tableoid AND a.ctid < b.ctid"
+          " RETURNING a.day",
+          "SELECT min(ctid) IS NULL FROM event GROUP BY tableoid",
+          """DO $$DECLARE r record; BEGIN FOR r IN SELECT tableoid AS part, ctid AS place, id
+                 FROM event LOOP CONTINUE WHEN r.part = 'monday'::regclass OR r.id > 3;
+                 EXECUTE format('DELETE FROM %s WHERE ctid = $1', r.part::regclass) USING r.place;
+             END LOOP; END$$; TABLE event""")
 
 
 @test
-def an_unused_tableoid_does_not_identify_the_shard(c):
-    batch = "DELETE FROM located WHERE ({0}) IN (SELECT {0} FROM located LIMIT 1) RETURNING n"
-    refuse(c, batch.format("place"))
-    agree(c, batch.format("part, place"))
+def a_ctid_identifies_one_row_of_all_shards(c):
+    for table in "item", "monday":
+        chosen = f"SELECT ctid FROM {table} WHERE id < 3"
+        for plan in "", "SET enable_seqscan = off;", "SET enable_tidscan = off;":
+            agree(c, *(f"{plan} DELETE FROM {table} WHERE {test} RETURNING *" for test in (
+                f"ctid IN ({chosen} LIMIT 9 FOR UPDATE SKIP LOCKED)", f"ctid NOT IN ({chosen})",
+                f"ctid = ANY (ARRAY({chosen}))", f"({chosen} AND id = 1 LIMIT 1) = ctid")))
+            agree(c, *(f"{plan} SELECT (SELECT count(*) FROM {table} WHERE ctid {test} a.ctid)"
+                       f" FROM {table} a" for test in ("<", "<=", ">", ">=", "=", "<>")))
+        agree(c, f"CREATE TEMP TABLE kept AS SELECT ctid AS place FROM {table};"
+              " SELECT count(DISTINCT place) FROM kept")
+    agree(c, "DELETE FROM located WHERE place IN (SELECT place FROM located LIMIT 1) RETURNING n")
+    equal(c.value(1, "SELECT count(*) FROM item a JOIN item_1 b ON a.ctid = b.ctid"),
+          c.value(1, "SELECT count(*) FROM item_1"))
+
+
+@test
+def a_ctid_is_found_without_a_sequential_scan(c):
+    for condition in ("= (SELECT ctid FROM item WHERE id = 1)", "< '(1,0)'",
+                      "= ANY (ARRAY(SELECT ctid FROM item WHERE id < 3))",
+                      "IN (SELECT ctid FROM item WHERE id < 3 LIMIT 2)"):
+        plan = str(rolled_back(c, 1, "SET enable_seqscan = off;"
+                               " EXPLAIN DELETE FROM item WHERE ctid " + condition))
+        equal(plan.count("TID Cond"), 2, plan)
+
+
+@test
+def ctids_stay_unique_in_very_many_shards(c):
+    c.execute(1, "CREATE TABLE wide (id int)")
+    c.execute(1, "SELECT nodedb.create_distributed_table('wide', 'id', 120)")
+    c.execute(1, "INSERT INTO wide SELECT generate_series(1, 600)")
+    equal(c.value(1, "SELECT count(DISTINCT ctid) FROM wide"), "600")
+    equal(c.value(1, "SELECT count(*) FROM wide WHERE ctid = ANY (ARRAY("
+                  "SELECT ctid FROM wide WHERE id % 2 = 0))"), "300")
+    refuse(c, "SELECT FROM wide WHERE ctid < '(1,0)'")
+    c.execute(1, "DROP TABLE wide")
+
+
+@test
+def a_constructed_or_ambiguous_ctid_is_refused(c):
+    refuse(c, "SELECT FROM item WHERE ctid = '(0,1)'", "SELECT FROM item_0 WHERE ctid < '(0,291)'",
+           "SELECT (ctid::text::point)[0] * 1000 + (ctid::text::point)[1] FROM item",
+           *("SET nodedb.show_shards = on;"
+             f" DELETE FROM {table} WHERE {column} IN (SELECT {column} FROM {table} LIMIT 1)"
+             for table, column in (("monday", "ctid"), ("event", "ctid"), ("located", "place"))))
+
+
+@test
+def a_trigger_sees_the_same_system_columns_as_a_query(c):
+    agree(c, """
+        CREATE TABLE seen (part text, ids int[]);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
+            BEGIN INSERT INTO seen VALUES (OLD.tableoid::regclass);
+            IF TG_WHEN = 'AFTER' THEN INSERT INTO seen SELECT NULL, array_agg(id) FROM event
+                WHERE tableoid = NEW.tableoid AND ctid = NEW.ctid; END IF; RETURN NEW; END$$;
+        CREATE TRIGGER early BEFORE UPDATE ON event FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE TRIGGER late AFTER UPDATE ON event FOR EACH ROW EXECUTE FUNCTION note();
+        UPDATE event SET day = day WHERE id < 5; SELECT seen::text FROM seen""")
 
 
 @test

@@ -10,8 +10,9 @@
  *    bring those of the rows that its transaction has changed.
  * 2. It may bring any other value only if clients have used no other copy (tid_marks.h). This
  *    includes page bounds such as (100,0), and values that are not known at its start.
- * 3. The shards of a table have the same ctids. A statement that reads several of them must name
- *    tableoid too, and so be written for partitions, or else be known to be safe (tid_flow.h).
+ * 3. Numbered ctids (shard_tid.h) identify the rows of a sharded table, but a statement must not
+ *    assume their offsets. Without them, the shards have the same ctids. A statement that reads several
+ *    must then name tableoid too, or else be known to be safe (tid_flow.h).
  * 4. A batch by page range must not belong to a loop that ends too early (tid_pages.h).
  */
 #include "read_internal.h"
@@ -23,6 +24,7 @@
 
 #include "placement.h"
 #include "scale/remote/remote.h"
+#include "shard_tid.h"
 #include "shard_tree.h"
 #include "state/replica/replicas.h"
 #include "state/worker/workers.h"
@@ -58,8 +60,10 @@ typedef struct TidUse
 {
 	const List *range_table;
 	List *named_roots; /* of all tables whose ctid it names */
-	List *tables; /* the replicated tables and partitions among these that it reads or writes */
-	List *roots;  /* of those */
+	List *tables;	/* the replicated tables and partitions among these that it reads or writes */
+	List *roots;	/* of those */
+	List *numbered; /* the shards among the tables whose ctids are numbered */
+	bool has_shifted_pages; /* numbering changes the block numbers of one of them */
 	bool has_remote_table;
 } TidUse;
 
@@ -95,11 +99,18 @@ static List *list_named_roots(const PlannedStmt *plan)
 
 static void add_table(TidUse *use, Oid relid)
 {
+	ShardIdentity shard = shard_tree_identify(relid);
+
 	if (!tid_marks_apply_to(relid) || !list_member_oid(use->named_roots, root_of(relid)))
 		return;
 	use->tables = list_append_unique_oid(use->tables, relid);
 	use->roots = list_append_unique_oid(use->roots, root_of(relid));
 	use->has_remote_table |= replicas_group_is_remote(placement_group(relid));
+	if (OidIsValid(shard.table) && shard_tid_is_enabled())
+	{
+		use->numbered = list_append_unique_oid(use->numbered, relid);
+		use->has_shifted_pages |= shard.remainder >= SHARD_TID_SHARDS_PER_PAGE;
+	}
 }
 
 static bool scans_heap(const Plan *plan)
@@ -129,14 +140,14 @@ static void add_written_tables(TidUse *use, const PlannedStmt *plan)
 			add_table(use, lfirst_oid(cell));
 }
 
-/* Whether the plan uses two shards of the table itself, or of one of its partitions. */
-static bool uses_several_shards(const TidUse *use, Oid relid)
+/* Whether the list has two shards of the table itself, or of one of its partitions. */
+static bool has_several_shards(const List *tables, Oid relid)
 {
 	bool is_hashed = !get_rel_relispartition(relid) && hash_partition_column(relid) >= 0;
 	List *parents = NIL;
 	const ListCell *cell;
 
-	foreach (cell, use->tables)
+	foreach (cell, tables)
 	{
 		List *ancestors = get_partition_ancestors(lfirst_oid(cell));
 		Oid parent;
@@ -155,6 +166,9 @@ static bool uses_several_shards(const TidUse *use, Oid relid)
 /* Invariant 3. The privileges of a plan list every use of a column, also in views and functions. */
 static void check_shards(const TidUse *use, const PlannedStmt *plan, const TidFlow *flow)
 {
+	/* A number such as page * 1000 + offset is not unique across shards. */
+	const List *tables =
+		flow->computes ? use->tables : list_difference_oid(use->tables, use->numbered);
 	const ListCell *cell;
 
 	foreach (cell, pg_plan_rights(plan))
@@ -164,8 +178,8 @@ static void check_shards(const TidUse *use, const PlannedStmt *plan, const TidFl
 		if (!names_column(table, SelfItemPointerAttributeNumber) ||
 			(names_column(table, TableOidAttributeNumber) && flow->may_use_table_oid))
 			continue;
-		if (!flow->is_safe_across_shards && list_length(use->tables) > 1 &&
-			uses_several_shards(use, table->relid))
+		if (!flow->is_safe_across_shards && list_length(tables) > 1 &&
+			has_several_shards(tables, table->relid))
 			ereport(ERROR,
 					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					 errmsg("cannot identify rows of sharded table \"%s\" by ctid alone",
@@ -192,13 +206,14 @@ static bool has_own_xid(TupleTableSlot *row, AttrNumber column)
 		DatumGetTransactionId(slot_getsysattr(row, column, &is_null)));
 }
 
-static bool is_changed_row(Oid relid, ItemPointer tid)
+static bool is_changed_row(Oid relid, ItemPointerData tid)
 {
 	Relation table = table_open(relid, NoLock);
 	TupleTableSlot *row = table_slot_create(table, NULL);
-	bool is_changed = (replicas_group_is_remote(placement_group(relid)) ||
-					   ItemPointerGetBlockNumber(tid) < RelationGetNumberOfBlocks(table)) &&
-					  table_tuple_fetch_row_version(table, tid, SnapshotAny, row) &&
+	bool is_changed = !tid_is_page_bound(&tid) && !shard_tid_is_numbered(&tid) &&
+					  (replicas_group_is_remote(placement_group(relid)) ||
+					   ItemPointerGetBlockNumber(&tid) < RelationGetNumberOfBlocks(table)) &&
+					  table_tuple_fetch_row_version(table, &tid, SnapshotAny, row) &&
 					  (has_own_xid(row, MinTransactionIdAttributeNumber) ||
 					   has_own_xid(row, MaxTransactionIdAttributeNumber));
 
@@ -213,9 +228,9 @@ static bool is_own_tid(const TidUse *use, ItemPointer tid, bool is_from_table)
 
 	if (tid_seen_has(use->roots, tid, is_from_table))
 		return true;
-	if (is_in_trigger() && !tid_is_page_bound(tid))
+	if (is_in_trigger())
 		foreach (cell, use->tables)
-			if (is_changed_row(lfirst_oid(cell), tid))
+			if (is_changed_row(lfirst_oid(cell), shard_tid_stored(lfirst_oid(cell), *tid)))
 				return true;
 	return false;
 }
@@ -293,6 +308,50 @@ static bool may_be_batch(const TidUse *use, const TidFlow *flow, Snapshot snapsh
 		if (search_column(use, lfirst(cell), snapshot, has_guessed_tid))
 			return true;
 	return false;
+}
+
+/* Whether a value would select other rows than in an unsharded table, because it has no number. */
+static bool has_unnumbered_tid(const TidUse *use, const List *tids)
+{
+	const ListCell *cell;
+
+	foreach (cell, tids)
+	{
+		ItemPointer tid = lfirst(cell);
+		bool is_start = tid->ip_posid == 0 && ItemPointerGetBlockNumberNoCheck(tid) == 0;
+		bool is_page_edge = tid->ip_posid == 0 || tid->ip_posid == PG_UINT16_MAX;
+
+		if (is_page_edge ? use->has_shifted_pages && !is_start : !shard_tid_is_numbered(tid))
+			return true;
+	}
+	return false;
+}
+
+static bool may_invent_tids(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
+{
+	const ListCell *cell;
+
+	/* The values can belong to a table or a partition without shards. */
+	if (!flow->may_be_batch && (list_length(use->numbered) < list_length(use->tables) ||
+								list_length(use->named_roots) > 1))
+		return false;
+	foreach (cell, flow->temporary_columns)
+		if (search_column(use, lfirst(cell), snapshot, has_unnumbered_tid))
+			return true;
+	return has_unnumbered_tid(use, flow->known) || (flow->may_be_batch && flow->brings_unknown) ||
+		   (flow->converts && use->has_shifted_pages);
+}
+
+static void check_numbered_tids(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
+{
+	if (may_invent_tids(use, flow, snapshot))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot select rows of sharded table \"%s\" by a constructed ctid",
+						shard_tree_application_name(linitial_oid(use->numbered))),
+				 errdetail("Its ctids include the number of the row's shard."),
+				 errhint("Use ctids that a query has returned. To use the stored positions, set "
+						 "nodedb.show_shards and name each shard.")));
 }
 
 /* ---- pg_class.relpages (invariant 4) ---- */
@@ -507,6 +566,8 @@ void read_tids_started(QueryDesc *query)
 	flow = tid_flow_of(plan, query->params);
 	(void) examine_node(query->planstate, &use);
 	check_shards(&use, plan, &flow);
+	if (use.numbered != NIL)
+		check_numbered_tids(&use, &flow, query->snapshot);
 	if (use.tables != NIL && !brings_only_own_tids(&use, &flow, query->snapshot))
 	{
 		if (IsParallelWorker())

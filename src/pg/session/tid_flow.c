@@ -9,6 +9,7 @@
 
 #include "tid_match.h"
 
+#include "shard_tid.h"
 #include "util/user_code.h"
 
 #include "access/htup_details.h"
@@ -37,6 +38,7 @@
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UPPER_BOUND 32
 #define FLOW_USES_OID 64
+#define FLOW_COMPUTES 128
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES | FLOW_USES_OID)
 
 typedef struct Examination
@@ -56,7 +58,8 @@ bool tid_is_type(Oid type)
 
 bool tid_is_page_bound(const ItemPointerData *tid)
 {
-	return tid->ip_posid < FirstOffsetNumber || tid->ip_posid > MaxHeapTuplesPerPage;
+	return tid->ip_posid < FirstOffsetNumber ||
+		   (tid->ip_posid > MaxHeapTuplesPerPage && !shard_tid_is_numbered(tid));
 }
 
 static bool is_ctid(const Node *node)
@@ -211,6 +214,8 @@ static void examine_value(Node *node, Examination *exam)
 	if (!(IsA(node, RelabelType) && is_oid_argument(node, NULL)) &&
 		expression_tree_walker(node, is_oid_argument, NULL))
 		exam->flags |= FLOW_USES_OID;
+	if (takes_tid && IsA(node, CoerceViaIO) && node != exam->result)
+		exam->flags |= FLOW_COMPUTES;
 	if (takes_tid && is_upper_bound(node))
 		exam->flags |= FLOW_UPPER_BOUND;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
@@ -503,6 +508,7 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
 					.may_use_table_oid = (flags & FLOW_USES_OID) != 0,
 					.prints = (flags & FLOW_SHOWS) != 0,
+					.computes = (flags & FLOW_COMPUTES) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
 					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0};
 	const ListCell *cell;

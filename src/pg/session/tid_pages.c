@@ -8,6 +8,7 @@
 
 #include "placement.h"
 #include "scale/remote/sizes.h"
+#include "shard_tid.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
@@ -393,10 +394,11 @@ void tid_pages_check(const List *relids, bool updates)
 
 /* ---- single tuple IDs ---- */
 
-static bool has_item(Oid relid, const ItemPointerData *tid)
+static bool has_item(Oid relid, const ItemPointerData *shown)
 {
 	Relation table = relation_open(relid, NoLock);
-	BlockNumber block = ItemPointerGetBlockNumberNoCheck(tid);
+	ItemPointerData tid = shard_tid_stored(relid, *shown);
+	BlockNumber block = ItemPointerGetBlockNumberNoCheck(&tid);
 	bool is_found = false;
 
 	if (block < RelationGetNumberOfBlocks(table))
@@ -404,7 +406,7 @@ static bool has_item(Oid relid, const ItemPointerData *tid)
 		Buffer buffer = ReadBuffer(table, block);
 
 		LockBuffer(buffer, BUFFER_LOCK_SHARE);
-		is_found = tid->ip_posid <= PageGetMaxOffsetNumber(BufferGetPage(buffer));
+		is_found = tid.ip_posid <= PageGetMaxOffsetNumber(BufferGetPage(buffer));
 		UnlockReleaseBuffer(buffer);
 	}
 	relation_close(table, NoLock);

@@ -8,7 +8,6 @@
 #include "state/replica/replicas.h"
 #include "util/hash_table.h"
 
-#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
@@ -24,15 +23,18 @@ typedef enum SeenKind
 	SEEN_IN_SERVER
 } SeenKind;
 
+#define OFFSETS_PER_ENTRY 256
+
 typedef struct SeenPage
 {
 	struct
 	{
 		Oid root;
 		BlockNumber block;
+		int first_offset; /* above 0 for the numbered ctids of shards */
 		SeenKind kind;
 	} key;
-	bits8 offsets[MaxHeapTuplesPerPage / BITS_PER_BYTE + 1];
+	bits8 offsets[OFFSETS_PER_ENTRY / BITS_PER_BYTE];
 } SeenPage;
 
 /* A plan node whose rows have ctids. It lives as long as its statement. */
@@ -84,6 +86,7 @@ static void forget_ended_values(void)
 
 static void remember_tid(const List *roots, const ItemPointerData *tid, SeenKind kind)
 {
+	int bit = tid->ip_posid % OFFSETS_PER_ENTRY;
 	const ListCell *root;
 
 	if (seen.pages == NULL)
@@ -91,29 +94,31 @@ static void remember_tid(const List *roots, const ItemPointerData *tid, SeenKind
 									   sizeof(SeenPage), seen_context);
 	foreach (root, roots)
 	{
-		SeenPage empty = {.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), kind}};
+		SeenPage empty = {
+			.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), tid->ip_posid - bit, kind}};
 		bool found;
 		SeenPage *page = hash_search(seen.pages, &empty.key, HASH_ENTER, &found);
 
 		if (!found)
 			*page = empty;
-		page->offsets[tid->ip_posid / BITS_PER_BYTE] |= 1 << (tid->ip_posid % BITS_PER_BYTE);
+		page->offsets[bit / BITS_PER_BYTE] |= 1 << (bit % BITS_PER_BYTE);
 	}
 }
 
 static bool is_remembered(const List *roots, const ItemPointerData *tid, SeenKind kind)
 {
+	int bit = tid->ip_posid % OFFSETS_PER_ENTRY;
 	const ListCell *root;
 
 	if (seen.pages == NULL || tid_is_page_bound(tid))
 		return false;
 	foreach (root, roots)
 	{
-		SeenPage wanted = {.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), kind}};
+		SeenPage wanted = {
+			.key = {lfirst_oid(root), ItemPointerGetBlockNumber(tid), tid->ip_posid - bit, kind}};
 		const SeenPage *page = hash_search(seen.pages, &wanted.key, HASH_FIND, NULL);
 
-		if (page != NULL &&
-			(page->offsets[tid->ip_posid / BITS_PER_BYTE] & 1 << (tid->ip_posid % BITS_PER_BYTE)))
+		if (page != NULL && (page->offsets[bit / BITS_PER_BYTE] & 1 << (bit % BITS_PER_BYTE)))
 			return true;
 	}
 	return false;

@@ -14,10 +14,14 @@
 /* Hide the shards from a query on pg_class or pg_constraint, if it is a listing. */
 extern void listing_hide_shards(Query *query);
 
-/* ---- table_oids.c ---- */
+/* ---- system_columns.c ---- */
 
-extern PlannerHook shard_table_oids_plan;
-extern CallFilter shard_table_oids_wants_call;
+extern PlannerHook shard_system_columns_plan;
+extern CallFilter shard_system_columns_wants_call;
+
+/* ---- tid_paths.c ---- */
+
+extern void shard_tid_paths_add(PlannerInfo *root, RelOptInfo *rel, const RangeTblEntry *entry);
 
 /* ---- statements.c ---- */
 

@@ -9,14 +9,11 @@
 #include "as_table.h"
 
 #include "moved_triggers.h"
+#include "shard_tid.h"
 #include "shard_tree.h"
-#include "util/catalog_scan.h"
-#include "util/hash_table.h"
-#include "util/relcache_callbacks.h"
 
 #include "access/tableam.h"
 #include "catalog/pg_language.h"
-#include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
@@ -29,70 +26,13 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-/* ---- TG_TABLE_NAME and TG_RELID ---- */
-
-typedef struct KnownPartition
-{
-	Oid relid;
-	Oid table; /* InvalidOid unless it is a shard */
-} KnownPartition;
-
-static struct
-{
-	uint64 invalidations;
-	uint64 built_at;
-	bool has_hash_partitions;
-	HTAB *partitions;
-} cache;
-
-static void count_invalidation(Datum arg, Oid relid)
-{
-	cache.invalidations++;
-}
-
-static void refresh_cache(void)
-{
-	uint64 invalidations;
-	SysScanDesc scan;
-	HeapTuple row;
-
-	if (cache.invalidations == 0)
-	{
-		relcache_callbacks_add(count_invalidation);
-		cache.invalidations++;
-	}
-	invalidations = cache.invalidations;
-	if (cache.built_at == invalidations)
-		return;
-	hash_destroy(cache.partitions);
-	cache.partitions = NULL;
-	cache.has_hash_partitions = false;
-	scan = catalog_scan_all(PartitionedRelationId);
-	while (!cache.has_hash_partitions && (row = systable_getnext(scan)) != NULL)
-		cache.has_hash_partitions =
-			((Form_pg_partitioned_table) GETSTRUCT(row))->partstrat == PARTITION_STRATEGY_HASH;
-	catalog_scan_end(scan);
-	cache.partitions = hash_table_create("nodedb shards with triggers", 16, sizeof(Oid),
-										 sizeof(KnownPartition), CacheMemoryContext);
-	cache.built_at = invalidations;
-}
+/* ---- what a trigger sees ---- */
 
 static Oid table_of_shard(Oid relid)
 {
-	KnownPartition *known;
+	Oid table = shard_tree_identify(relid).table;
 
-	refresh_cache();
-	known = hash_search(cache.partitions, &relid, HASH_FIND, NULL);
-	if (known == NULL)
-	{
-		Oid table = shard_tree_is_supported() && shard_tree_is_shard(relid)
-						? shard_tree_parent(relid)
-						: InvalidOid;
-
-		known = hash_search(cache.partitions, &relid, HASH_ENTER, NULL);
-		known->table = table;
-	}
-	return known->table;
+	return OidIsValid(table) && shard_tree_is_supported() ? table : InvalidOid;
 }
 
 /* A function in C may use the relation's storage, so it needs the real one. */
@@ -102,9 +42,37 @@ bool shard_triggers_want_call(Oid function)
 
 	if (function < FirstNormalObjectId || get_func_rettype(function) != TRIGGEROID)
 		return false;
-	refresh_cache();
 	language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
-	return cache.has_hash_partitions && language != ClanguageId && language != INTERNALlanguageId;
+	return shard_tree_may_exist() && language != ClanguageId && language != INTERNALlanguageId;
+}
+
+/* Gives NEW or OLD the ctid and tableoid that a query would show (system_columns.c). */
+static HeapTuple show_row(HeapTuple row, Oid shard, Oid table, HeapTuple shown)
+{
+	if (row == NULL || !shard_tid_is_enabled())
+		return row;
+	*shown = *row;
+	shown->t_self = shard_tid_number(shard, row->t_self);
+	if (row->t_tableOid == shard && get_rel_relispartition(table))
+		shown->t_tableOid = table;
+	return shown;
+}
+
+/* PostgreSQL recognizes an unchanged row by its address. */
+static Datum restore_row(Datum result, const TriggerData *shown, const TriggerData *real)
+{
+	HeapTuple row = (HeapTuple) DatumGetPointer(result);
+	HeapTuple original = real->tg_newtuple != NULL ? real->tg_newtuple : real->tg_trigtuple;
+
+	if (row == NULL)
+		return result;
+	if (row == shown->tg_trigtuple)
+		return PointerGetDatum(real->tg_trigtuple);
+	if (row == shown->tg_newtuple)
+		return PointerGetDatum(real->tg_newtuple);
+	row->t_self = original->t_self;
+	row->t_tableOid = original->t_tableOid;
+	return result;
 }
 
 Datum shard_triggers_wrap_call(WatchedCall *call)
@@ -112,29 +80,35 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 	TriggerData *real = (TriggerData *) call->fcinfo->context;
 	FormData_pg_class form;
 	RelationData table;
+	HeapTupleData rows[2];
 	TriggerData shown;
 	Datum result;
+	Oid shard;
 	Oid relid;
 
-	if (!CALLED_AS_TRIGGER(call->fcinfo) || !real->tg_trigger->tgisclone || nodedb_shard_triggers ||
-		!shard_triggers_want_call(call->function))
+	if (!CALLED_AS_TRIGGER(call->fcinfo) || !TRIGGER_FIRED_FOR_ROW(real->tg_event) ||
+		!real->tg_relation->rd_rel->relispartition || !shard_triggers_want_call(call->function))
 		return function_calls_continue(call);
-	relid = table_of_shard(RelationGetRelid(real->tg_relation));
+	shard = RelationGetRelid(real->tg_relation);
+	relid = table_of_shard(shard);
 	if (!OidIsValid(relid) || !nodedb_pg_class(relid, &form))
 		return function_calls_continue(call);
+	shown = *real;
+	shown.tg_trigtuple = show_row(real->tg_trigtuple, shard, relid, &rows[0]);
+	shown.tg_newtuple = show_row(real->tg_newtuple, shard, relid, &rows[1]);
 	/* The rows have the shard's columns, which lack the table's dropped ones. */
 	table = *real->tg_relation;
 	form.relnatts = table.rd_rel->relnatts;
 	table.rd_id = relid;
 	table.rd_rel = &form;
-	shown = *real;
-	shown.tg_relation = &table;
+	if (real->tg_trigger->tgisclone && !nodedb_shard_triggers)
+		shown.tg_relation = &table;
 	PinTupleDesc(table.rd_att);
 	call->fcinfo->context = (Node *) &shown;
 	result = function_calls_continue(call);
 	call->fcinfo->context = (Node *) real;
 	ReleaseTupleDesc(table.rd_att);
-	return result;
+	return restore_row(result, &shown, real);
 }
 
 /* ---- rows that move ---- */

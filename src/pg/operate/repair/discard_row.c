@@ -12,6 +12,7 @@
  *    durable. A crash or an error before the commit leaves the row.
  */
 #include "apply/apply_repair.h"
+#include "shard_tid.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
@@ -78,7 +79,7 @@ static bool row_exists(Relation rel, ItemPointer tid)
 /* discard_row(relation regclass, row_id tid) */
 Datum nodedb_discard_row(PG_FUNCTION_ARGS)
 {
-	ItemPointer tid = (ItemPointer) PG_GETARG_POINTER(1);
+	ItemPointerData tid = shard_tid_stored(PG_GETARG_OID(0), *(ItemPointer) PG_GETARG_POINTER(1));
 	Relation rel = table_open(PG_GETARG_OID(0), AccessShareLock);
 	bool is_deleted;
 
@@ -94,7 +95,7 @@ Datum nodedb_discard_row(PG_FUNCTION_ARGS)
 							 RelationGetRelationName(rel))));
 	}
 	check_table(rel);
-	is_deleted = row_exists(rel, tid) && apply_delete_without_identity(rel, tid) == TM_Ok;
+	is_deleted = row_exists(rel, &tid) && apply_delete_without_identity(rel, &tid) == TM_Ok;
 	if (is_deleted)
 	{
 		direct_heap_note(rel, 1); /* or the commit would replicate the deletion */

@@ -1,24 +1,21 @@
 /*
- * table_oids.c: makes tableoid name the application's partition instead of its shard.
+ * system_columns.c: gives ctid and tableoid the meanings that they had before a table was sharded.
  *
- * It still names the shard if the statement has the ctid of a sharded table, because only that pair
- * identifies a row. Such a statement is refused if it may expect a partition. In a table without
- * partitions of its own, tableoid always names the shard, as in release 0.6.
+ * ctid becomes unique across the shards (shard_tid.h), and tableoid names the application's partition.
+ * It names the shard in a table without partitions of its own, as in release 0.6, and next to
+ * the view nodedb.shards. nodedb.show_shards turns both conversions off.
  *
- * Invariants:
- * 1. Within one statement, all uses of a table's tableoid have the same meaning.
- * 2. A policy counts as a statement of its own, so a query cannot change what it means.
+ * Invariant: a policy counts as a statement of its own, so a query cannot change what its tableoid
+ * means.
  */
 #include "as_table.h"
 
+#include "shard_tid.h"
 #include "shard_tree.h"
-#include "util/hash_table.h"
 #include "util/rights.h"
 #include "util/user_code.h"
 
 #include "access/sysattr.h"
-#include "catalog/catalog.h"
-#include "catalog/pg_operator.h"
 #include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -30,45 +27,22 @@
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 
-typedef struct ShardTable
-{
-	Oid relid;
-	Oid table;
-} ShardTable;
-
 PG_FUNCTION_INFO_V1(nodedb_shard_table_oid);
 
 Datum nodedb_shard_table_oid(PG_FUNCTION_ARGS)
 {
-	FmgrInfo *call = fcinfo->flinfo;
-	Oid relid = PG_GETARG_OID(0);
-	ShardTable *known;
+	ShardIdentity shard = shard_tree_identify(PG_GETARG_OID(0));
 
-	if (call->fn_extra == NULL)
-		call->fn_extra = hash_table_create("nodedb tables of shards", 16, sizeof(Oid),
-										   sizeof(ShardTable), call->fn_mcxt);
-	known = hash_search(call->fn_extra, &relid, HASH_FIND, NULL);
-	if (known == NULL)
-	{
-		Oid table = shard_tree_is_shard(relid) ? shard_tree_parent(relid) : relid;
-
-		known = hash_search(call->fn_extra, &relid, HASH_ENTER, NULL);
-		known->table = table;
-	}
-	PG_RETURN_OID(known->table);
+	PG_RETURN_OID(OidIsValid(shard.table) ? shard.table : PG_GETARG_OID(0));
 }
 
 typedef struct Mapping
 {
 	List *queries; /* the current query, then those around it */
 	ParamListInfo parameters;
-	AttrNumber sought;		/* by names_sharded_column() */
-	bool names_ctid;		/* of a table with shards */
-	bool shows_shards;		/* nothing is mapped or refused */
-	Oid partitioned;		/* a table with sharded partitions whose tableoid is named */
-	bool expects_partition; /* it may use tableoid for more than identifying a row */
-	bool expects_shard;		/* it compares the OID of a partition's shard */
-	int unpaired_count;		/* comparisons of OIDs, minus equality tests of tuple IDs */
+	bool shows_shards;	/* tableoid is neither converted nor refused */
+	Oid partitioned;	/* a table whose tableoid has been converted */
+	bool expects_shard; /* the statement compares the OID of a partition's shard */
 } Mapping;
 
 /* ---- system columns ---- */
@@ -99,16 +73,33 @@ static Oid find_table(const Node *node, AttrNumber number, const Mapping *mappin
 	return InvalidOid;
 }
 
-static bool names_checked_column(Node *node, void *unused)
+static bool is_ctid_of_shard(const Node *node, const Mapping *mapping)
+{
+	return is_column(node, SelfItemPointerAttributeNumber) &&
+		   (OidIsValid(shard_tree_identify(source_of((const Var *) node, mapping)->relid).table) ||
+			OidIsValid(find_table(node, SelfItemPointerAttributeNumber, mapping)));
+}
+
+static Node *number_ctid(Var *ctid)
+{
+	Var *shard = copyObject(ctid);
+
+	shard->varattno = shard->varattnosyn = TableOidAttributeNumber;
+	shard->vartype = OIDOID;
+	return (Node *) makeFuncExpr(shard_tree_tid_function("numbered_ctid", OIDOID), TIDOID,
+								 list_make2(shard, ctid), InvalidOid, InvalidOid,
+								 COERCE_EXPLICIT_CALL);
+}
+
+static bool names_system_column(Node *node, void *unused)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, names_checked_column, NULL,
-								 QTW_IGNORE_JOINALIASES);
-	return is_column(node, TableOidAttributeNumber) ||
-		   is_column(node, MinTransactionIdAttributeNumber) ||
-		   expression_tree_walker(node, names_checked_column, NULL);
+		return query_tree_walker((Query *) node, names_system_column, NULL, QTW_IGNORE_JOINALIASES);
+	if (IsA(node, Var))
+		return ((Var *) node)->varattno < 0;
+	return expression_tree_walker(node, names_system_column, NULL);
 }
 
 static bool names_sharded_column(Node *node, Mapping *mapping)
@@ -117,13 +108,25 @@ static bool names_sharded_column(Node *node, Mapping *mapping)
 		return false;
 	if (IsA(node, Query))
 	{
-		Mapping inner = {lcons(node, list_copy(mapping->queries)), .sought = mapping->sought};
+		Mapping inner = {lcons(node, list_copy(mapping->queries))};
 
 		return query_tree_walker((Query *) node, names_sharded_column, &inner,
 								 QTW_IGNORE_JOINALIASES);
 	}
-	return OidIsValid(find_table(node, mapping->sought, mapping)) ||
+	return is_ctid_of_shard(node, mapping) ||
+		   OidIsValid(find_table(node, TableOidAttributeNumber, mapping)) ||
 		   expression_tree_walker(node, names_sharded_column, mapping);
+}
+
+static bool names_relation(Node *node, Oid *relid)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, RangeTblEntry))
+		return ((RangeTblEntry *) node)->relid == *relid;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, names_relation, relid, QTW_EXAMINE_RTES_BEFORE);
+	return expression_tree_walker(node, names_relation, relid);
 }
 
 /* ---- what the statement expects ---- */
@@ -137,7 +140,7 @@ pg_noreturn static void refuse_table_oid(Oid relid, bool names_shard)
 		 names_shard
 			 ? errdetail(
 				   "Here tableoid names the row's shard, but the statement may expect its table.")
-			 : errdetail("Without ctid, tableoid names the row's partition, but the statement "
+			 : errdetail("Here tableoid names the row's partition, but the statement "
 						 "expects a shard."),
 		 errhint("Name the partition in FROM, or compare the partition key. To work with shards, "
 				 "set nodedb.show_shards.")));
@@ -177,35 +180,13 @@ static void note_comparison(const Node *column, Node *other, Mapping *mapping)
 	foreach (cell, estimate_oids(other, mapping))
 	{
 		Oid relid = lfirst_oid(cell);
-		bool is_sharded = shard_tree_is_sharded(relid);
 
-		if (is_sharded && OidIsValid(find_table(column, TableOidAttributeNumber, mapping)))
+		if (shard_tree_is_sharded(relid) &&
+			OidIsValid(find_table(column, TableOidAttributeNumber, mapping)))
 			refuse_table_oid(relid, true);
-		mapping->expects_partition |= is_sharded;
 		mapping->expects_shard |=
 			shard_tree_is_shard(relid) && get_rel_relispartition(shard_tree_parent(relid));
 	}
-}
-
-static bool has_oid(const List *expressions)
-{
-	const ListCell *cell;
-
-	foreach (cell, expressions)
-		if (exprType(lfirst(cell)) == OIDOID || exprType(lfirst(cell)) == REGCLASSOID)
-			return true;
-	return false;
-}
-
-/* Such a query would choose rows in each shard instead of each partition. */
-static bool ranks_by_oid(const Query *query)
-{
-	List *keys = query->hasDistinctOn ? query->distinctClause : NIL;
-	const ListCell *cell;
-
-	foreach (cell, query->windowClause)
-		keys = list_concat_copy(keys, lfirst_node(WindowClause, cell)->partitionClause);
-	return has_oid(get_sortgrouplist_exprs(keys, query->targetList));
 }
 
 static void note_expression(const Node *node, Mapping *mapping)
@@ -216,29 +197,8 @@ static void note_expression(const Node *node, Mapping *mapping)
 		operands = ((const OpExpr *) node)->args;
 	else if (IsA(node, ScalarArrayOpExpr))
 		operands = ((const ScalarArrayOpExpr *) node)->args;
-	else if (IsA(node, CoerceViaIO))
-		mapping->expects_partition |=
-			exprType((Node *) ((const CoerceViaIO *) node)->arg) == REGCLASSOID;
-	else if (IsA(node, Var) && source_of((const Var *) node, mapping)->rtekind == RTE_RELATION)
-		mapping->expects_partition |=
-			IsCatalogRelationOid(source_of((const Var *) node, mapping)->relid);
-	else if (IsA(node, Const) && ((const Const *) node)->consttype == REGCLASSOID)
-		mapping->expects_partition |=
-			shard_tree_is_sharded(DatumGetObjectId(((const Const *) node)->constvalue));
-	else if (IsA(node, Aggref)) /* min(ctid) would keep one duplicate in each shard */
-		mapping->expects_partition |= ((const Aggref *) node)->aggtype == TIDOID;
-	else if (IsA(node, FuncExpr))
-		mapping->expects_partition |=
-			has_oid(((const FuncExpr *) node)->args) &&
-			get_func_namespace(((const FuncExpr *) node)->funcid) != nodedb_schema_oid();
 	if (list_length(operands) == 2)
 	{
-		Oid test = IsA(node, ScalarArrayOpExpr) ? ((const ScalarArrayOpExpr *) node)->opno
-												: ((const OpExpr *) node)->opno;
-
-		mapping->unpaired_count += exprType(linitial(operands)) == OIDOID;
-		mapping->unpaired_count -=
-			test == TIDEqualOperator || get_negator(test) == TIDEqualOperator;
 		note_comparison(linitial(operands), lsecond(operands), mapping);
 		note_comparison(lsecond(operands), linitial(operands), mapping);
 	}
@@ -246,22 +206,28 @@ static void note_expression(const Node *node, Mapping *mapping)
 
 /* ---- the statement ---- */
 
-static Node *map_table_oids(Node *node, Mapping *mapping);
+static Node *map_columns(Node *node, Mapping *mapping);
 
-static Node *map_statement(Node *node, const Mapping *around)
+/* Converts a query, or the inside of an expression, independently of what surrounds it. */
+static Node *map_part(Node *node, const Mapping *around, bool shows_shards)
 {
-	Mapping mapping = {list_copy(around->queries), around->parameters,
-					   SelfItemPointerAttributeNumber};
+	Mapping mapping = {list_copy(around->queries), around->parameters, shows_shards};
 
-	mapping.names_ctid = names_sharded_column(node, &mapping);
-	mapping.shows_shards = nodedb_show_shards && IsA(node, Query);
-	node = IsA(node, Query) ? map_table_oids(node, &mapping)
-							: expression_tree_mutator(node, map_table_oids, &mapping);
-	mapping.expects_partition |= mapping.unpaired_count > 0;
-	if (OidIsValid(mapping.partitioned) &&
-		(mapping.names_ctid ? mapping.expects_partition : mapping.expects_shard))
-		refuse_table_oid(mapping.partitioned, mapping.names_ctid);
+	node = IsA(node, Query) ? map_columns(node, &mapping)
+							: expression_tree_mutator(node, map_columns, &mapping);
+	if (OidIsValid(mapping.partitioned) && mapping.expects_shard)
+		refuse_table_oid(mapping.partitioned, false);
 	return node;
+}
+
+/* Whether this calls a function that has no meaning for a sharded partition as a whole. */
+static bool asks_about_shard(const Node *node)
+{
+	const FuncExpr *call = (const FuncExpr *) node;
+
+	return IsA(node, FuncExpr) && get_func_namespace(call->funcid) == nodedb_schema_oid() &&
+		   (strcmp(get_func_name(call->funcid), "table_group") == 0 ||
+			strcmp(get_func_name(call->funcid), "discard_row") == 0);
 }
 
 static bool is_policy(const Node *node, const Query *query)
@@ -274,7 +240,7 @@ static bool is_policy(const Node *node, const Query *query)
 	return IsA(node, WithCheckOption);
 }
 
-static Node *map_table_oids(Node *node, Mapping *mapping)
+static Node *map_columns(Node *node, Mapping *mapping)
 {
 	Oid table;
 
@@ -282,42 +248,49 @@ static Node *map_table_oids(Node *node, Mapping *mapping)
 		return NULL;
 	if (IsA(node, Query))
 	{
-		mapping->expects_partition |= ranks_by_oid((Query *) node);
 		mapping->queries = lcons(node, mapping->queries);
-		(void) query_tree_mutator((Query *) node, map_table_oids, mapping, QTW_DONT_COPY_QUERY);
+		(void) query_tree_mutator((Query *) node, map_columns, mapping, QTW_DONT_COPY_QUERY);
 		mapping->queries = list_delete_first(mapping->queries);
 		return node;
 	}
 	if (is_policy(node, linitial(mapping->queries)))
-		return map_statement(node, mapping);
+		return map_part(node, mapping, false);
+	if (asks_about_shard(node))
+		return map_part(node, mapping, true);
+	if (is_ctid_of_shard(node, mapping) && shard_tid_is_enabled())
+		return number_ctid((Var *) node);
 	if (mapping->shows_shards)
-		return expression_tree_mutator(node, map_table_oids, mapping);
+		return expression_tree_mutator(node, map_columns, mapping);
 	table = find_table(node, TableOidAttributeNumber, mapping);
 	if (OidIsValid(table) && (get_rel_relispartition(table) || !shard_tree_is_sharded(table)))
 	{
 		mapping->partitioned = table;
-		if (!mapping->names_ctid)
-			return (Node *) makeFuncExpr(shard_tree_function("shard_table_oid"), OIDOID,
-										 list_make1(node), InvalidOid, InvalidOid,
-										 COERCE_EXPLICIT_CALL);
+		return (Node *) makeFuncExpr(shard_tree_function("shard_table_oid"), OIDOID,
+									 list_make1(node), InvalidOid, InvalidOid,
+									 COERCE_EXPLICIT_CALL);
 	}
-	node = expression_tree_mutator(node, map_table_oids, mapping);
+	node = expression_tree_mutator(node, map_columns, mapping);
 	note_expression(node, mapping);
 	return node;
 }
 
-PlannedStmt *shard_table_oids_plan(Query *query, PlannerCall *call)
+PlannedStmt *shard_system_columns_plan(Query *query, PlannerCall *call)
 {
-	Mapping outside = {.parameters = call->params, .sought = TableOidAttributeNumber};
+	Mapping outside = {.parameters = call->params};
 
 	if (names_sharded_column((Node *) query, &outside) && !rights_are_nodedbs() &&
 		shard_tree_is_supported())
-		(void) map_statement((Node *) query, &outside);
+	{
+		Oid shards_view = get_relname_relid("shards", nodedb_schema_oid());
+
+		(void) map_part((Node *) query, &outside,
+						nodedb_show_shards || names_relation((Node *) query, &shards_view));
+	}
 	return planner_next(query, call);
 }
 
 /* Neither this file nor activity/xids.c would see the query of an inlined function. */
-bool shard_table_oids_wants_call(Oid function)
+bool shard_system_columns_wants_call(Oid function)
 {
 	HeapTuple row;
 	Datum body;
@@ -333,8 +306,9 @@ bool shard_table_oids_wants_call(Oid function)
 	source = TextDatumGetCString(
 		is_text ? SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool){false}) : body);
 	is_wanted = is_text
-					? strcasestr(source, "tableoid") != NULL || strcasestr(source, "xmin") != NULL
-					: names_checked_column(stringToNode(source), NULL);
+					? strcasestr(source, "tableoid") != NULL ||
+						  strcasestr(source, "xmin") != NULL || strcasestr(source, "ctid") != NULL
+					: names_system_column(stringToNode(source), NULL);
 	ReleaseSysCache(row);
 	return is_wanted;
 }
