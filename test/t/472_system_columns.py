@@ -165,6 +165,23 @@ def a_trigger_sees_the_same_system_columns_as_a_query(c):
 
 
 @test
+def a_tables_own_expressions_cannot_use_tableoid(c):
+    for command in ("ALTER TABLE {0} ADD CHECK (tableoid <> 0)",
+                    "CREATE TRIGGER t BEFORE UPDATE ON {0} FOR EACH ROW WHEN (OLD.tableoid <> 0)"
+                    " EXECUTE FUNCTION suppress_redundant_updates_trigger()"):
+        plain = "CREATE TABLE later (id int);" + command.format("later")
+        agree(c, plain)
+        refuse(c, command.format("item"), command.format("event"),
+               plain + "; SELECT nodedb.create_distributed_table('later', 'id', 2)")
+
+
+@test
+def a_fixed_number_of_rows_is_not_sampled_from_each_shard(c):
+    refuse(c, "CREATE EXTENSION tsm_system_rows; SELECT FROM item TABLESAMPLE system_rows(1)")
+    agree(c, "SELECT * FROM item TABLESAMPLE SYSTEM (100)")
+
+
+@test
 def a_cursor_does_not_miss_a_row_that_has_changed_shards(c):
     script = """
         DECLARE c CURSOR FOR SELECT FROM item WHERE id = 1 FOR UPDATE; FETCH c;

@@ -18,6 +18,10 @@ extern void listing_hide_shards(Query *query);
 
 extern PlannerHook shard_system_columns_plan;
 extern CallFilter shard_system_columns_wants_call;
+/* Describes a constraint, generated column or WHEN clause that uses tableoid, or returns NULL. */
+extern const char *shard_system_columns_find_misuse(Oid relid, bool only_new);
+/* Raises an error if this transaction has added one to a table with shards. */
+extern void shard_system_columns_check_altered(Oid relid);
 
 /* ---- tid_paths.c ---- */
 

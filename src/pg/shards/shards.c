@@ -31,6 +31,7 @@
 #include "overloads.h"
 #include "estimates.h"
 #include "partitioned.h"
+#include "ddl/restore_local.h"
 #include "shard_tree.h"
 #include "shards.h"
 #include "layout.h"
@@ -310,6 +311,15 @@ check_triggers(const Sharding *p)
 	table_close(rel, NoLock);
 }
 
+static void
+check_table_oid(const Sharding *p)
+{
+	const char *problem = shard_system_columns_find_misuse(p->relid, false);
+
+	if (problem != NULL && !apply_active && !nodedb_show_shards && !restore_is_running() && !shard_tree_is_sharded(p->relid))
+		refuse(p->relid, problem, "Compare the partition key instead, or use TG_RELID in a trigger function.");
+}
+
 /* A node may have the index, as one of its own, and others not yet. */
 static void
 check_builds(void *arg)
@@ -388,6 +398,7 @@ ddl_shards_check(Sharding *p)
 	check_indexes(p);
 	check_constraints(p);
 	check_triggers(p);
+	check_table_oid(p);
 	if (!apply_active)
 		session_internal(check_builds, p);
 	check_names(p);

@@ -33,7 +33,18 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
-/* ---- ONLY, and catalog queries ---- */
+/* ---- ONLY, TABLESAMPLE and catalog queries ---- */
+
+static void check_sample(const RangeTblEntry *table)
+{
+	if (strcmp(get_func_name(table->tablesample->tsmhandler), "system_rows") == 0 &&
+		!nodedb_show_shards && shard_tree_is_sharded(table->relid))
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot sample sharded table \"%s\" with system_rows",
+							   get_rel_name(table->relid)),
+						errdetail("It would return that many rows from each shard."),
+						errhint("Use TABLESAMPLE SYSTEM, or ORDER BY random() with LIMIT.")));
+}
 
 static bool adapt_tables(Node *node, bool *reads_catalog)
 {
@@ -53,6 +64,8 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 		if (is_target && table->relkind == RELKIND_PARTITIONED_TABLE &&
 			query->commandType != CMD_DELETE)
 			shard_constraints_require_complete(table->relid);
+		if (table->tablesample != NULL)
+			check_sample(table);
 		if (table->rtekind == RTE_SUBQUERY)
 			(void) adapt_tables((Node *) table->subquery, reads_catalog);
 		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId ||
@@ -344,6 +357,7 @@ void shard_statements_utility(UtilityCall *call)
 	Node *stmt = call->pstmt->utilityStmt;
 	CopyStmt *copy = (CopyStmt *) stmt;
 	List *named = NIL;
+	Oid altered = InvalidOid;
 
 	named_shards_check_command(call);
 	if (drops_key_of_shard((AlterTableStmt *) stmt))
@@ -385,7 +399,14 @@ void shard_statements_utility(UtilityCall *call)
 			warn_of_index_without_parts((IndexStmt *) call->pstmt->utilityStmt);
 		named_shards_refuse_accident(stmt);
 		named = named_shards_find_tables(call);
+		if ((IsA(stmt, AlterTableStmt) || IsA(stmt, CreateTrigStmt)) && !restore_is_running())
+			altered =
+				RangeVarGetRelid(IsA(stmt, AlterTableStmt) ? ((AlterTableStmt *) stmt)->relation
+														   : ((CreateTrigStmt *) stmt)->relation,
+								 NoLock, true);
 	}
 	utility_next(call);
+	if (OidIsValid(altered))
+		shard_system_columns_check_altered(altered);
 	named_shards_warn(named);
 }

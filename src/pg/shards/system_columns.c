@@ -12,10 +12,17 @@
 
 #include "shard_tid.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
 #include "util/rights.h"
 #include "util/user_code.h"
 
 #include "access/sysattr.h"
+#include "access/xact.h"
+#include "catalog/objectaddress.h"
+#include "catalog/pg_attrdef.h"
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -311,4 +318,44 @@ bool shard_system_columns_wants_call(Oid function)
 					: names_system_column(stringToNode(source), NULL);
 	ReleaseSysCache(row);
 	return is_wanted;
+}
+
+/* ---- expressions that the planner does not see ---- */
+
+const char *shard_system_columns_find_misuse(Oid relid, bool only_new)
+{
+	SysScanDesc scan = catalog_scan_dependents(RelationRelationId, relid);
+	const char *problem = NULL;
+	HeapTuple row;
+
+	while (problem == NULL && (row = systable_getnext(scan)) != NULL)
+	{
+		const FormData_pg_depend *use = (Form_pg_depend) GETSTRUCT(row);
+
+		if (use->refobjsubid == TableOidAttributeNumber &&
+			(use->classid == TriggerRelationId || use->classid == ConstraintRelationId ||
+			 use->classid == AttrDefaultRelationId) &&
+			(!only_new || TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data))))
+			problem =
+				psprintf("In %s, tableoid would name the row's shard.",
+						 getObjectDescription(&(ObjectAddress){use->classid, use->objid}, false));
+	}
+	catalog_scan_end(scan);
+	/* The copy of a parent's trigger does not depend on the columns. */
+	if (problem == NULL && get_rel_relispartition(relid))
+		return shard_system_columns_find_misuse(shard_tree_parent(relid), only_new);
+	return problem;
+}
+
+void shard_system_columns_check_altered(Oid relid)
+{
+	const ListCell *cell;
+
+	if (nodedb_show_shards || get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE)
+		return;
+	CommandCounterIncrement();
+	foreach (cell, shard_tree_leaves(relid))
+		if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE &&
+			shard_system_columns_find_misuse(lfirst_oid(cell), true) != NULL)
+			refuse_table_oid(lfirst_oid(cell), true);
 }

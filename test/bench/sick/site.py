@@ -124,6 +124,7 @@ class Site:
         text = defaults + "\n\n" + all_nodes
         servers = [line + "\n" for line in text.splitlines() if line.split()[:1] == ["server"]]
         text = documented.substitute(text, {
+            "balance source": "balance roundrobin",  # for equal shares of so few clients
             "bind :5433": "bind " + ",".join("%s:%d" % (host, port) for host in self.client_hosts),
             "".join(servers): "".join(documented.substitute(servers[0], {
                 " one ": " node%d " % node, "10.0.0.1": self.c.network.address(node)})
