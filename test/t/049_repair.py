@@ -9,6 +9,7 @@ import threading
 import time
 
 from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from cluster import BIN, as_postgres
 from damage import a_round, behind_its_back, wait_repaired
 
 setup(nodes=3, init_options="data_groups => 2",
@@ -59,10 +60,14 @@ def overwrite_on_disk(c, relation, old, new):
     c.wait_caught_up()
     path = os.path.join(c.servers[ODD].data,
                         c.value(ODD, "SELECT pg_relation_filepath($1::regclass)", relation))
+    has_checksums = c.value(ODD, "SHOW data_checksums") == "on"
     c.stop(ODD)
     with open(path, "r+b") as file:
         file.seek(file.read().index(old))
         file.write(new)
+    if has_checksums:  # They would make the whole page unreadable, which needs a rebuild.
+        subprocess.run([BIN + "/pg_checksums", "--disable", "--no-sync", "-D", c.servers[ODD].data],
+                       check=True, **as_postgres())
     c.start(ODD)
     c.wait_ready()
 
