@@ -18,7 +18,7 @@
 #include "access/htup_details.h"
 
 /* This is above the round numbers that clients use for the end of a page, except for 65535. */
-#define SHARD_TID_FIRST_OFFSET 0x8000
+#define SHARD_TID_FIRST_OFFSET 0x8001
 #define SHARD_TID_SHARDS_PER_PAGE ((PG_UINT16_MAX - SHARD_TID_FIRST_OFFSET) / MaxHeapTuplesPerPage)
 
 /* Whether the current statement sees numbered ctids. */

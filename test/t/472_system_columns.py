@@ -145,6 +145,7 @@ def ctids_stay_unique_in_very_many_shards(c):
 @test
 def a_constructed_or_ambiguous_ctid_is_refused(c):
     refuse(c, "SELECT FROM item WHERE ctid = '(0,1)'", "SELECT FROM item_0 WHERE ctid < '(0,291)'",
+           "SELECT FROM item WHERE ctid <= '(0,32768)'",
            "SELECT (ctid::text::point)[0] * 1000 + (ctid::text::point)[1] FROM item",
            *("SET nodedb.show_shards = on;"
              f" DELETE FROM {table} WHERE {column} IN (SELECT {column} FROM {table} LIMIT 1)"
@@ -162,6 +163,43 @@ def a_trigger_sees_the_same_system_columns_as_a_query(c):
         CREATE TRIGGER early BEFORE UPDATE ON event FOR EACH ROW EXECUTE FUNCTION note();
         CREATE TRIGGER late AFTER UPDATE ON event FOR EACH ROW EXECUTE FUNCTION note();
         UPDATE event SET day = day WHERE id < 5; SELECT seen::text FROM seen""")
+
+
+@test
+def a_row_that_changes_shards_keeps_its_identity_in_a_trigger(c):
+    agree(c, *("""
+        CREATE FUNCTION tidy() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            DELETE FROM item WHERE id = NEW.id AND (tableoid, ctid) <> (NEW.tableoid, NEW.ctid);
+            RETURN NEW; END$$;
+        CREATE CONSTRAINT TRIGGER tidy AFTER UPDATE ON item INITIALLY %s
+            FOR EACH ROW EXECUTE FUNCTION tidy();
+        UPDATE item SET id = id + 100; SET CONSTRAINTS ALL IMMEDIATE; TABLE item""" % time
+               for time in ("IMMEDIATE", "DEFERRED")))
+
+
+@test
+def a_function_gets_the_same_columns_from_a_view(c):
+    agree(c, *(f"CREATE FUNCTION f(low int = 0) RETURNS SETOF bigint STABLE LANGUAGE sql AS"
+               f" '{query} WHERE id > low'; CREATE FUNCTION g() RETURNS SETOF bigint STABLE"
+               " LANGUAGE sql AS 'SELECT * FROM f()'; SELECT * FROM g(), item, f(low => id)"
+               for query in ("SELECT count(DISTINCT place) FROM located",
+                             "SELECT count(DISTINCT part) FROM parts")))
+
+
+@test
+def a_ctid_does_not_survive_resharding(c):
+    replicas.place(c, 3, [1])
+    c.execute(1, "CREATE TABLE job (id int); INSERT INTO job SELECT generate_series(1, 30)")
+    for change in ("create_distributed_table('job', 'id', 2)",
+                   "change_shard_count('job', 4, false)", "undistribute_table('job')"):
+        with c.connect(1) as session:
+            session.execute("SELECT nodedb.reset_ctids('job')")
+            lookup = "SELECT id FROM job WHERE ctid = '%s'" % session.value(
+                "SELECT ctid FROM job WHERE id = 4")
+            equal(session.value(lookup), "4")
+            session.execute("SELECT nodedb." + change)
+            fails("0A000" if "create" in change else "55000", session.execute, lookup)
+    replicas.place(c, 3, [2])
 
 
 @test

@@ -168,7 +168,7 @@ static void check_shards(const TidUse *use, const PlannedStmt *plan, const TidFl
 {
 	/* A number such as page * 1000 + offset is not unique across shards. */
 	const List *tables =
-		flow->computes ? use->tables : list_difference_oid(use->tables, use->numbered);
+		flow->reads_offset ? use->tables : list_difference_oid(use->tables, use->numbered);
 	const ListCell *cell;
 
 	foreach (cell, pg_plan_rights(plan))

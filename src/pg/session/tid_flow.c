@@ -38,7 +38,7 @@
 #define FLOW_WITHIN_SHARD 16 /* tid_match_is_within_shard() */
 #define FLOW_UPPER_BOUND 32
 #define FLOW_USES_OID 64
-#define FLOW_COMPUTES 128
+#define FLOW_READS_OFFSET 128
 #define FLOW_UNKNOWN (FLOW_SHOWS | FLOW_CONVERTS | FLOW_COMPARES | FLOW_USES_OID)
 
 typedef struct Examination
@@ -201,6 +201,18 @@ static bool is_upper_bound(const Node *node)
 		   depends_on_rows(lsecond(test->args), NULL);
 }
 
+/* The usual way to get a ctid's offset is (ctid::text::point)[1]. */
+static bool reads_offset(const Node *node)
+{
+	const SubscriptingRef *part = (const SubscriptingRef *) node;
+	const Const *index;
+
+	if (!IsA(node, SubscriptingRef) || part->refcontainertype != POINTOID)
+		return false;
+	index = linitial(part->refupperindexpr);
+	return index == NULL || !IsA(index, Const) || DatumGetInt32(index->constvalue) != 0;
+}
+
 static void examine_value(Node *node, Examination *exam)
 {
 	bool takes_tid = expression_tree_walker(node, is_tid_argument, NULL);
@@ -214,8 +226,8 @@ static void examine_value(Node *node, Examination *exam)
 	if (!(IsA(node, RelabelType) && is_oid_argument(node, NULL)) &&
 		expression_tree_walker(node, is_oid_argument, NULL))
 		exam->flags |= FLOW_USES_OID;
-	if (takes_tid && IsA(node, CoerceViaIO) && node != exam->result)
-		exam->flags |= FLOW_COMPUTES;
+	if (reads_offset(node))
+		exam->flags |= FLOW_READS_OFFSET;
 	if (takes_tid && is_upper_bound(node))
 		exam->flags |= FLOW_UPPER_BOUND;
 	if (gives_tid && (is_opaque || !takes_tid) && !comes_from_subquery(node))
@@ -508,7 +520,8 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 	TidFlow flow = {.shows = (flags & (FLOW_SHOWS | FLOW_RETURNS)) != 0,
 					.may_use_table_oid = (flags & FLOW_USES_OID) != 0,
 					.prints = (flags & FLOW_SHOWS) != 0,
-					.computes = (flags & FLOW_COMPUTES) != 0,
+					.reads_offset = (flags & FLOW_READS_OFFSET) != 0 &&
+									(flags & (FLOW_SHOWS | FLOW_CONVERTS)) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
 					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0};
 	const ListCell *cell;

@@ -23,7 +23,7 @@ typedef struct TidFlow
 	bool shows;				 /* a ctid, or a value computed from it, may outlive the statement */
 	bool prints;			 /* that may be a computed value */
 	bool converts;			 /* the statement may compare such a computed value itself */
-	bool computes;			 /* it may take the text of a ctid apart */
+	bool reads_offset;		 /* it may compute with the offset of a ctid */
 	List *known;			 /* the ItemPointers that it is given as constants and parameters */
 	List *temporary_columns; /* further ones: Vars whose varno is the OID of a temporary table */
 	bool brings_unknown;	 /* it may get still others, for example from a permanent table */

@@ -7,6 +7,7 @@
 
 #include "internal.h"
 #include "placement.h"
+#include "shard_tree.h"
 #include "shmem.h"
 #include "state/applier/stuck.h"
 #include "state/member/databases.h"
@@ -23,7 +24,7 @@
 #include "utils/snapmgr.h"
 
 #define QUALIFIED_NAME_BYTES (4 * NAMEDATALEN + 4) /* if every character is a quote */
-#define REMOTE_NODE 0
+#define REMOTE_NODE 0 /* the version then names the marking node, so that no two insert one row */
 
 /* The columns of nodedb.ctid_marks. */
 enum
@@ -42,7 +43,7 @@ typedef struct Mark
 {
 	Oid row_type;
 	char table_name[QUALIFIED_NAME_BYTES]; /* or empty */
-	int32 node;
+	int32 node;	   /* negated for the layout of a sharded table, which is the same on all nodes */
 	int64 version; /* changes when nodedb replaces the node's copy */
 } Mark;
 
@@ -85,13 +86,45 @@ static int64 local_version(Oid relid)
 	return version;
 }
 
+/* Resharding replaces some shards, and the new ones have other row types. */
+static int64 layout_version(Oid table)
+{
+	int64 version = 0;
+	const ListCell *cell;
+
+	foreach (cell, find_inheritance_children(table, NoLock))
+		version += get_rel_type_id(lfirst_oid(cell));
+	return version;
+}
+
+static List *add_sharded_tables(const List *relids)
+{
+	List *tables = NIL;
+	const ListCell *cell;
+
+	foreach (cell, relids)
+	{
+		Oid table = shard_tree_identify(lfirst_oid(cell)).table;
+
+		if (OidIsValid(table))
+			tables = list_append_unique_oid(tables, table);
+	}
+	return list_concat(tables, relids);
+}
+
 static Mark describe_copy(Oid relid)
 {
-	Mark mark = {.row_type = get_rel_type_id(relid), .node = REMOTE_NODE};
+	Mark mark = {
+		.row_type = get_rel_type_id(relid), .node = REMOTE_NODE, .version = nodedb_shared->self};
 
 	if (mark.row_type < TYPE_OIDS_FIRST || mark.row_type > TYPE_OIDS_LAST)
 		strlcpy(mark.table_name, relation_qualified_name(relid), sizeof(mark.table_name));
-	if (!replicas_group_is_remote(placement_group(relid)))
+	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE)
+	{
+		mark.node = -(int32) nodedb_shared->self;
+		mark.version = layout_version(relid);
+	}
+	else if (!replicas_group_is_remote(placement_group(relid)))
 	{
 		mark.node = (int32) nodedb_shared->self;
 		mark.version = local_version(relid);
@@ -117,7 +150,8 @@ static void compare_row(TupleTableSlot *row, const List *findings)
 		if (row_type != finding->own.row_type &&
 			(name[0] == '\0' || strcmp(name, finding->own.table_name) != 0))
 			continue;
-		if (node == finding->own.node && version == finding->own.version)
+		if ((node == finding->own.node || (node < 0 && finding->own.node < 0)) &&
+			version == finding->own.version)
 			finding->is_marked = true;
 		else
 		{
@@ -137,7 +171,7 @@ static List *read_marks(const List *relids)
 	List *findings = NIL;
 	const ListCell *cell;
 
-	foreach (cell, relids)
+	foreach (cell, add_sharded_tables(relids))
 	{
 		Finding *finding = palloc(sizeof(Finding));
 
@@ -262,6 +296,8 @@ static void refuse_remote_tables(const List *relids)
 
 static char *describe_other(const Finding *finding)
 {
+	if (finding->other_node < 0 || finding->own.node < 0)
+		return "before its shards changed";
 	if (finding->other_node == REMOTE_NODE)
 		return "through a node that does not store it";
 	if (finding->other_node == finding->own.node)
@@ -320,6 +356,6 @@ Datum nodedb_reset_ctids(PG_FUNCTION_ARGS)
 	foreach (cell, find_all_inheritors(table, AccessShareLock, NULL))
 		if (tid_marks_apply_to(lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
-	run_worker(run_deletion, relids);
+	run_worker(run_deletion, add_sharded_tables(relids));
 	PG_RETURN_VOID();
 }

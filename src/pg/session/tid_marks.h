@@ -14,6 +14,7 @@
  *    rows that it writes there get other ctids when it commits.
  * 4. Nothing is marked until the extension is at version 0.7, or by a node that has stopped applying
  *    the log. Such a node gets no clients, and its repair may need ctids.
+ * 5. A shard is marked together with its table's layout, because the table outlives its shards.
  */
 #ifndef NODEDB_SESSION_TID_MARKS_H
 #define NODEDB_SESSION_TID_MARKS_H

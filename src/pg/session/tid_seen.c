@@ -6,6 +6,7 @@
 #include "tid_flow.h"
 
 #include "state/replica/replicas.h"
+#include "state/replica/resharded.h"
 #include "util/hash_table.h"
 
 #include "access/xact.h"
@@ -59,6 +60,7 @@ static struct
 	LocalTransactionId transaction;
 	TimestampTz statement; /* the last one that has used the values */
 	uint64 replica_changes;
+	uint64 reshardings;
 	/* The latest list. If it has one value, that becomes chosen when the next list begins. */
 	uint64 list_length;
 	List *list_roots;
@@ -67,9 +69,9 @@ static struct
 
 static void forget_ended_values(void)
 {
-	bool continues =
-		seen.transaction == pg_lxid(MyProc) ||
-		(seen.statement == GetCurrentStatementStartTimestamp() && !seen.has_remote_table);
+	bool continues = seen.transaction == pg_lxid(MyProc) ||
+					 (seen.statement == GetCurrentStatementStartTimestamp() &&
+					  !seen.has_remote_table && seen.reshardings == resharded_count());
 
 	if (seen_context == NULL)
 		seen_context =
@@ -79,6 +81,7 @@ static void forget_ended_values(void)
 		memset(&seen, 0, sizeof(seen));
 		MemoryContextReset(seen_context);
 		seen.replica_changes = replicas_change_count();
+		seen.reshardings = resharded_count();
 	}
 	seen.transaction = pg_lxid(MyProc);
 	seen.statement = GetCurrentStatementStartTimestamp();

@@ -13,7 +13,7 @@
  * 4. The values are forgotten when the transaction ends, or when a replica arrives on this node or
  *    leaves it. Within a transaction, a remote table keeps its replica (remote/remote.h).
  * 5. A procedure that commits keeps the values of local tables until its statement ends, because no
- *    pool can hand the session to another client meanwhile.
+ *    pool can hand the session to another client meanwhile. Resharding ends that.
  */
 #ifndef NODEDB_SESSION_TID_SEEN_H
 #define NODEDB_SESSION_TID_SEEN_H

@@ -33,6 +33,7 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 
 PG_FUNCTION_INFO_V1(nodedb_shard_table_oid);
 
@@ -51,6 +52,8 @@ typedef struct Mapping
 	Oid partitioned;	/* a table whose tableoid has been converted */
 	bool expects_shard; /* the statement compares the OID of a partition's shard */
 } Mapping;
+
+static List *separate_functions; /* the planner must not inline them */
 
 /* ---- system columns ---- */
 
@@ -98,15 +101,14 @@ static Node *number_ctid(Var *ctid)
 								 COERCE_EXPLICIT_CALL);
 }
 
-static bool names_system_column(Node *node, void *unused)
+static bool names_xmin(Node *node, void *unused)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, names_system_column, NULL, QTW_IGNORE_JOINALIASES);
-	if (IsA(node, Var))
-		return ((Var *) node)->varattno < 0;
-	return expression_tree_walker(node, names_system_column, NULL);
+		return query_tree_walker((Query *) node, names_xmin, NULL, QTW_IGNORE_JOINALIASES);
+	return is_column(node, MinTransactionIdAttributeNumber) ||
+		   expression_tree_walker(node, names_xmin, NULL);
 }
 
 static bool names_sharded_column(Node *node, Mapping *mapping)
@@ -281,10 +283,66 @@ static Node *map_columns(Node *node, Mapping *mapping)
 	return node;
 }
 
+/* Returns the query that the planner would put in the place of a function in FROM, or NULL. */
+static Query *preview_inlining(const RangeTblEntry *source, Query *statement)
+{
+	const FuncExpr *call =
+		(FuncExpr *) linitial_node(RangeTblFunction, source->functions)->funcexpr;
+	PlannerGlobal global = {.type = T_PlannerGlobal};
+	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global, .parse = statement};
+	RangeTblEntry *copy;
+	RangeTblFunction *function;
+	ListCell *cell;
+
+	if (!IsA(call, FuncExpr) || call->funcid < FirstNormalObjectId ||
+		user_code_language(call->funcid) != SQLlanguageId)
+		return NULL;
+	copy = copyObjectImpl(source);
+	function = linitial(copy->functions);
+	function->funcexpr = eval_const_expressions(&root, function->funcexpr);
+	if (!IsA(function->funcexpr, FuncExpr))
+		return NULL;
+	/* A recursive function's arguments may be what keeps the planner from inlining it forever. */
+	if (contain_volatile_functions(function->funcexpr) || contain_subplans(function->funcexpr))
+		return NULL;
+	/* They belong to the calling query. */
+	foreach (cell, ((FuncExpr *) function->funcexpr)->args)
+		lfirst(cell) = makeNullConst(exprType(lfirst(cell)), -1, exprCollation(lfirst(cell)));
+	return inline_set_returning_function(&root, copy);
+}
+
+/* A function can also get a system column from a view or a policy, so its text does not suffice. */
+static bool separate_inlined_functions(Node *node, Query *statement)
+{
+	const RangeTblEntry *source = (RangeTblEntry *) node;
+	const FuncExpr *call;
+	MemoryContext caller;
+	Node *body;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, separate_inlined_functions, statement,
+								 QTW_EXAMINE_RTES_BEFORE | QTW_IGNORE_JOINALIASES);
+	if (!IsA(node, RangeTblEntry))
+		return expression_tree_walker(node, separate_inlined_functions, statement);
+	body = source->rtekind == RTE_FUNCTION ? (Node *) preview_inlining(source, statement) : NULL;
+	if (!names_sharded_column(body, &(Mapping){0}))
+		return separate_inlined_functions(body, statement);
+	call = (FuncExpr *) linitial_node(RangeTblFunction, source->functions)->funcexpr;
+	caller = MemoryContextSwitchTo(TopMemoryContext);
+	separate_functions = lappend_oid(separate_functions, call->funcid);
+	MemoryContextSwitchTo(caller);
+	return false;
+}
+
 PlannedStmt *shard_system_columns_plan(Query *query, PlannerCall *call)
 {
 	Mapping outside = {.parameters = call->params};
 
+	if (!shard_tree_may_exist())
+		return planner_next(query, call);
+	(void) separate_inlined_functions((Node *) query, query);
 	if (names_sharded_column((Node *) query, &outside) && !rights_are_nodedbs() &&
 		shard_tree_is_supported())
 	{
@@ -308,14 +366,14 @@ bool shard_system_columns_wants_call(Oid function)
 	if (function < FirstNormalObjectId || user_code_language(function) != SQLlanguageId ||
 		!get_func_retset(function))
 		return false;
+	if (list_member_oid(separate_functions, function))
+		return true;
 	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	body = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosqlbody, &is_text);
 	source = TextDatumGetCString(
 		is_text ? SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosrc, &(bool){false}) : body);
-	is_wanted = is_text
-					? strcasestr(source, "tableoid") != NULL ||
-						  strcasestr(source, "xmin") != NULL || strcasestr(source, "ctid") != NULL
-					: names_system_column(stringToNode(source), NULL);
+	is_wanted =
+		is_text ? strcasestr(source, "xmin") != NULL : names_xmin(stringToNode(source), NULL);
 	ReleaseSysCache(row);
 	return is_wanted;
 }

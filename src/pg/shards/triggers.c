@@ -11,6 +11,7 @@
 #include "moved_triggers.h"
 #include "shard_tid.h"
 #include "shard_tree.h"
+#include "tableam/fetched_rows.h"
 
 #include "access/tableam.h"
 #include "catalog/pg_language.h"
@@ -75,6 +76,16 @@ static Datum restore_row(Datum result, const TriggerData *shown, const TriggerDa
 	return result;
 }
 
+/* Only a row that has changed shards fires a row trigger on the table itself (moved_triggers.h). */
+static void identify_moved_row(HeapTuple row, FetchedRow fetched, Oid table)
+{
+	if (row == NULL || table_of_shard(fetched.relid) != table)
+		return;
+	row->t_self = fetched.tid;
+	row->t_tableOid = fetched.relid;
+	(void) show_row(row, fetched.relid, table, row);
+}
+
 Datum shard_triggers_wrap_call(WatchedCall *call)
 {
 	TriggerData *real = (TriggerData *) call->fcinfo->context;
@@ -87,9 +98,14 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 	Oid relid;
 
 	if (!CALLED_AS_TRIGGER(call->fcinfo) || !TRIGGER_FIRED_FOR_ROW(real->tg_event) ||
-		!real->tg_relation->rd_rel->relispartition || !shard_triggers_want_call(call->function))
+		!shard_triggers_want_call(call->function))
 		return function_calls_continue(call);
 	shard = RelationGetRelid(real->tg_relation);
+	if (real->tg_relation->rd_rel->relkind == RELKIND_PARTITIONED_TABLE)
+	{
+		identify_moved_row(real->tg_trigtuple, fetched_rows[0], shard);
+		identify_moved_row(real->tg_newtuple, fetched_rows[1], shard);
+	}
 	relid = table_of_shard(shard);
 	if (!OidIsValid(relid) || !nodedb_pg_class(relid, &form))
 		return function_calls_continue(call);

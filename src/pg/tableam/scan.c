@@ -8,6 +8,7 @@
  *    protected by what their caller locks. The one exception is the row that ON CONFLICT DO NOTHING found: it is looked at again here.
  */
 #include "tableam.h"
+#include "fetched_rows.h"
 
 #include "access/htup_details.h"
 #include "access/heapam.h"
@@ -22,6 +23,8 @@
 #include "locks/rows.h"
 #include "session/read.h"
 #include "utils/snapmgr.h"
+
+FetchedRow	fetched_rows[2];
 
 TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, struct ScanKeyData *key, ParallelTableScanDesc parallel, uint32 flags)
 {
@@ -129,6 +132,8 @@ bool tableam_tuple_fetch_row_version(Relation rel, ItemPointer tid, Snapshot sna
 
 	damage_check_access(rel);
 	found = row_storage_of(rel)->tuple_fetch_row_version(rel, tid, snapshot, slot);
+	fetched_rows[0] = fetched_rows[1];
+	fetched_rows[1] = (FetchedRow) {RelationGetRelid(rel), slot->tts_tid};
 	if (unlikely(IsolationIsSerializable()) && found && readset_wanted(rel))
 		readset_row(rel, slot);
 	return found;

@@ -25,17 +25,26 @@
 
 /* The highest full ID of a resharding transaction, or 0. Any process may change it. */
 static pg_atomic_uint64 *newest;
+static pg_atomic_uint64 *count;
 
 Size resharded_shmem_size(void)
 {
-	return sizeof(*newest);
+	return sizeof(*newest) + sizeof(*count);
 }
 
 void resharded_shmem_init(void *at, bool found)
 {
 	newest = at;
-	if (!found)
-		pg_atomic_init_u64(newest, 0);
+	count = newest + 1;
+	if (found)
+		return;
+	pg_atomic_init_u64(newest, 0);
+	pg_atomic_init_u64(count, 0);
+}
+
+uint64 resharded_count(void)
+{
+	return pg_atomic_read_u64(count);
 }
 
 void resharded_note(void)
@@ -43,6 +52,7 @@ void resharded_note(void)
 	uint64 own = U64FromFullTransactionId(GetTopFullTransactionId());
 	uint64 seen = pg_atomic_read_u64(newest);
 
+	(void) pg_atomic_fetch_add_u64(count, 1);
 	while (seen < own && !pg_atomic_compare_exchange_u64(newest, &seen, own))
 		continue;
 }

@@ -15,6 +15,8 @@ extern void resharded_shmem_init(void *at, bool found);
 extern void resharded_note(void);
 /* The current transaction ships the rows of this table to another data group. */
 extern void resharded_note_move(Oid relid);
+/* A number that changes with each such transaction on this server. */
+extern uint64 resharded_count(void);
 /* Whether resharded_check() would fail. */
 extern bool resharded_after(Oid relid, Snapshot snapshot);
 /* Raise 40001 if the snapshot cannot see the rows of the locked table. The snapshot may be NULL. */
