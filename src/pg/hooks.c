@@ -248,6 +248,7 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 
 static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
 {
+	shard_statements_check_sample(root->simple_rte_array[rel->relid]);
 	if (shard_statements_ignore_only(root, relid, rel))
 		return;
 	if (earlier.relation_info != NULL)

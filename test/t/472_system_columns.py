@@ -197,16 +197,19 @@ def a_ctid_does_not_survive_resharding(c):
             lookup = "SELECT id FROM job WHERE ctid = '%s'" % session.value(
                 "SELECT ctid FROM job WHERE id = 4")
             equal(session.value(lookup), "4")
+            equal(session.execute("SELECT id FROM job WHERE ctid::text IN"
+                                  " (SELECT ctid::text FROM job WHERE id = 4)"), [("4",)])
             session.execute("SELECT nodedb." + change)
             fails("0A000" if "create" in change else "55000", session.execute, lookup)
     replicas.place(c, 3, [2])
 
 
 @test
-def a_tables_own_expressions_cannot_use_tableoid(c):
-    for command in ("ALTER TABLE {0} ADD CHECK (tableoid <> 0)",
-                    "CREATE TRIGGER t BEFORE UPDATE ON {0} FOR EACH ROW WHEN (OLD.tableoid <> 0)"
-                    " EXECUTE FUNCTION suppress_redundant_updates_trigger()"):
+def a_tables_own_expressions_cannot_use_system_columns(c):
+    trigger = ("CREATE TRIGGER t AFTER UPDATE ON {0} FOR EACH ROW WHEN (%s)"
+               " EXECUTE FUNCTION suppress_redundant_updates_trigger()")
+    for command in ("ALTER TABLE {0} ADD CHECK (tableoid <> 0)", trigger % "OLD.tableoid <> 0",
+                    trigger % "OLD.ctid <> NEW.ctid"):
         plain = "CREATE TABLE later (id int);" + command.format("later")
         agree(c, plain)
         refuse(c, command.format("item"), command.format("event"),
@@ -215,7 +218,10 @@ def a_tables_own_expressions_cannot_use_tableoid(c):
 
 @test
 def a_fixed_number_of_rows_is_not_sampled_from_each_shard(c):
-    refuse(c, "CREATE EXTENSION tsm_system_rows; SELECT FROM item TABLESAMPLE system_rows(1)")
+    sample = "SELECT * FROM item TABLESAMPLE system_rows(1)"
+    refuse(c, "CREATE EXTENSION tsm_system_rows;" + sample,
+           "CREATE EXTENSION tsm_system_rows; CREATE FUNCTION f() RETURNS SETOF item STABLE"
+           f" LANGUAGE sql AS '{sample}'; SELECT * FROM f()")
     agree(c, "SELECT * FROM item TABLESAMPLE SYSTEM (100)")
 
 

@@ -302,7 +302,7 @@ static bool may_be_batch(const TidUse *use, const TidFlow *flow, Snapshot snapsh
 {
 	const ListCell *cell;
 
-	if (flow->may_be_batch || has_guessed_tid(use, flow->known))
+	if (flow->may_have_bounds || flow->converts || has_guessed_tid(use, flow->known))
 		return true;
 	foreach (cell, flow->temporary_columns)
 		if (search_column(use, lfirst(cell), snapshot, has_guessed_tid))
@@ -332,13 +332,14 @@ static bool may_invent_tids(const TidUse *use, const TidFlow *flow, Snapshot sna
 	const ListCell *cell;
 
 	/* The values can belong to a table or a partition without shards. */
-	if (!flow->may_be_batch && (list_length(use->numbered) < list_length(use->tables) ||
-								list_length(use->named_roots) > 1))
+	if (!flow->may_have_bounds && (list_length(use->numbered) < list_length(use->tables) ||
+								   list_length(use->named_roots) > 1))
 		return false;
 	foreach (cell, flow->temporary_columns)
 		if (search_column(use, lfirst(cell), snapshot, has_unnumbered_tid))
 			return true;
-	return has_unnumbered_tid(use, flow->known) || (flow->may_be_batch && flow->brings_unknown) ||
+	return has_unnumbered_tid(use, flow->known) ||
+		   (flow->may_have_bounds && flow->brings_unknown) ||
 		   (flow->converts && use->has_shifted_pages);
 }
 

@@ -523,7 +523,7 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 					.reads_offset = (flags & FLOW_READS_OFFSET) != 0 &&
 									(flags & (FLOW_SHOWS | FLOW_CONVERTS)) != 0,
 					.converts = (flags & FLOW_CONVERTS) != 0,
-					.may_be_batch = (flags & (FLOW_UPPER_BOUND | FLOW_CONVERTS)) != 0};
+					.may_have_bounds = (flags & FLOW_UPPER_BOUND) != 0};
 	const ListCell *cell;
 
 	flow.is_safe_across_shards =
@@ -539,16 +539,17 @@ TidFlow tid_flow_of(const PlannedStmt *plan, ParamListInfo parameters)
 		{
 			flow.brings_unknown = true;
 			/* Before TID range scans, a batch generated all tuple IDs of its pages. */
-			flow.may_be_batch |= !IsA(lfirst(cell), Var) && (depends_on_rows(lfirst(cell), NULL) ||
-															 is_array_input(lfirst(cell)));
+			flow.may_have_bounds |=
+				!IsA(lfirst(cell), Var) &&
+				(depends_on_rows(lfirst(cell), NULL) || is_array_input(lfirst(cell)));
 		}
 	}
 	/* The client can generate them too. Unlike most lists of chosen rows, they start at a page. */
-	flow.may_be_batch |= has_offset(flow.known, 1) && has_offset(flow.known, 2);
+	flow.may_have_bounds |= has_offset(flow.known, 1) && has_offset(flow.known, 2);
 	/* Only a page bound has the offset 0, however the statement compares it. */
 	foreach (cell, flow.known)
-		flow.may_be_batch |= ((ItemPointer) lfirst(cell))->ip_posid == 0 &&
-							 ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)) > 0;
+		flow.may_have_bounds |= ((ItemPointer) lfirst(cell))->ip_posid == 0 &&
+								ItemPointerGetBlockNumberNoCheck((ItemPointer) lfirst(cell)) > 0;
 	return flow;
 }
 

@@ -27,7 +27,7 @@ typedef struct TidFlow
 	List *known;			 /* the ItemPointers that it is given as constants and parameters */
 	List *temporary_columns; /* further ones: Vars whose varno is the OID of a temporary table */
 	bool brings_unknown;	 /* it may get still others, for example from a permanent table */
-	bool may_be_batch;		 /* it may select the rows up to some page */
+	bool may_have_bounds;	 /* those that it gets may select the rows up to some page */
 	/* It only shows ctids, or compares them within one shard (tid_match.h). */
 	bool is_safe_across_shards;
 	bool may_use_table_oid; /* false: a tableoid is at most an unused column of a subquery */

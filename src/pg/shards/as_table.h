@@ -18,7 +18,7 @@ extern void listing_hide_shards(Query *query);
 
 extern PlannerHook shard_system_columns_plan;
 extern CallFilter shard_system_columns_wants_call;
-/* Describes a constraint, generated column or WHEN clause that uses tableoid, or returns NULL. */
+/* Describes a constraint, generated column or WHEN clause with tableoid or ctid, or returns NULL. */
 extern const char *shard_system_columns_find_misuse(Oid relid, bool only_new);
 /* Raises an error if this transaction has added one to a table with shards. */
 extern void shard_system_columns_check_altered(Oid relid);
@@ -33,6 +33,8 @@ extern PlannerHook shard_statements_plan;
 extern ExecutorHook shard_statements_executor_start;
 extern UtilityHook shard_statements_utility;
 
+/* Raises an error if the table's TABLESAMPLE clause would mean something else for its shards. */
+extern void shard_statements_check_sample(const RangeTblEntry *table);
 /* For ONLY in an inlined function. If true, the relation has been described again as a parent. */
 extern bool shard_statements_ignore_only(PlannerInfo *root, Oid relid, RelOptInfo *rel);
 

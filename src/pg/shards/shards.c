@@ -312,12 +312,12 @@ check_triggers(const Sharding *p)
 }
 
 static void
-check_table_oid(const Sharding *p)
+check_system_columns(const Sharding *p)
 {
 	const char *problem = shard_system_columns_find_misuse(p->relid, false);
 
 	if (problem != NULL && !apply_active && !nodedb_show_shards && !restore_is_running() && !shard_tree_is_sharded(p->relid))
-		refuse(p->relid, problem, "Compare the partition key instead, or use TG_RELID in a trigger function.");
+		refuse(p->relid, problem, "Compare a key instead, or move the test into a trigger function.");
 }
 
 /* A node may have the index, as one of its own, and others not yet. */
@@ -398,7 +398,7 @@ ddl_shards_check(Sharding *p)
 	check_indexes(p);
 	check_constraints(p);
 	check_triggers(p);
-	check_table_oid(p);
+	check_system_columns(p);
 	if (!apply_active)
 		session_internal(check_builds, p);
 	check_names(p);

@@ -35,9 +35,10 @@
 
 /* ---- ONLY, TABLESAMPLE and catalog queries ---- */
 
-static void check_sample(const RangeTblEntry *table)
+void shard_statements_check_sample(const RangeTblEntry *table)
 {
-	if (strcmp(get_func_name(table->tablesample->tsmhandler), "system_rows") == 0 &&
+	if (table->tablesample != NULL &&
+		strcmp(get_func_name(table->tablesample->tsmhandler), "system_rows") == 0 &&
 		!nodedb_show_shards && shard_tree_is_sharded(table->relid))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot sample sharded table \"%s\" with system_rows",
@@ -64,8 +65,6 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 		if (is_target && table->relkind == RELKIND_PARTITIONED_TABLE &&
 			query->commandType != CMD_DELETE)
 			shard_constraints_require_complete(table->relid);
-		if (table->tablesample != NULL)
-			check_sample(table);
 		if (table->rtekind == RTE_SUBQUERY)
 			(void) adapt_tables((Node *) table->subquery, reads_catalog);
 		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId ||

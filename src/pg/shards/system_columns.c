@@ -390,12 +390,13 @@ const char *shard_system_columns_find_misuse(Oid relid, bool only_new)
 	{
 		const FormData_pg_depend *use = (Form_pg_depend) GETSTRUCT(row);
 
-		if (use->refobjsubid == TableOidAttributeNumber &&
+		if ((use->refobjsubid == TableOidAttributeNumber ||
+			 use->refobjsubid == SelfItemPointerAttributeNumber) &&
 			(use->classid == TriggerRelationId || use->classid == ConstraintRelationId ||
 			 use->classid == AttrDefaultRelationId) &&
 			(!only_new || TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data))))
 			problem =
-				psprintf("In %s, tableoid would name the row's shard.",
+				psprintf("In %s, tableoid and ctid would refer to the row's shard.",
 						 getObjectDescription(&(ObjectAddress){use->classid, use->objid}, false));
 	}
 	catalog_scan_end(scan);
@@ -413,7 +414,17 @@ void shard_system_columns_check_altered(Oid relid)
 		return;
 	CommandCounterIncrement();
 	foreach (cell, shard_tree_leaves(relid))
-		if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE &&
-			shard_system_columns_find_misuse(lfirst_oid(cell), true) != NULL)
-			refuse_table_oid(lfirst_oid(cell), true);
+	{
+		const char *problem = get_rel_relkind(lfirst_oid(cell)) == RELKIND_PARTITIONED_TABLE
+								  ? shard_system_columns_find_misuse(lfirst_oid(cell), true)
+								  : NULL;
+
+		if (problem != NULL)
+			ereport(ERROR,
+					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					 errmsg("cannot use system columns in the definition of sharded table \"%s\"",
+							get_rel_name(relid)),
+					 errdetail("%s", problem),
+					 errhint("Compare a key instead, or move the test into a trigger function.")));
+	}
 }
