@@ -7,7 +7,7 @@ has what they lack: nodedb.locks, load, several groups, large transactions and t
 import itertools
 
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
-from lock_sessions import SECONDS, Load, Sessions
+from lock_sessions import SECONDS, Load, Sessions, check_bulk_removal
 from workers import paused
 
 setup(nodes=3, init_options="data_groups => 2", conf=["deadlock_timeout = 100ms"])
@@ -491,6 +491,20 @@ def large_update_waits_and_is_waited_for(c):
             bulk.connection.execute("COMMIT")
         equal(holder.result(), [("2",)])
     equal(c.value(3, f"SELECT n FROM large WHERE id = {rows}"), "11")
+
+
+@test
+def an_insert_waits_for_the_bulk_removal_of_its_key(c):
+    make_counters(c, "purged", group=2)
+    check_bulk_removal(c, "purged", 1, 2)
+
+
+@test
+def an_insert_waits_for_the_bulk_removal_of_a_global_key(c):
+    c.execute(1, "CREATE TABLE spread (id int PRIMARY KEY, n int NOT NULL)")
+    c.execute(1, "SELECT nodedb.create_distributed_table('spread', 'n', 4)")
+    for node in 2, 3:
+        check_bulk_removal(c, "spread", 2, node)
 
 
 @test

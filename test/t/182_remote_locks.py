@@ -6,7 +6,7 @@ order two transactions shows as 40001.
 """
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
-from lock_sessions import Load, Sessions
+from lock_sessions import Load, Sessions, check_bulk_removal
 from scenario import release, stop_applier
 from unprepared import unprepared
 
@@ -68,6 +68,13 @@ def sessions_without_the_rows_wait_for_each_other(c):
         for _ in range(10):
             for session in (holder, other, replica):
                 session.run("SELECT FROM waits FOR UPDATE NOWAIT")
+
+
+@test
+def an_insert_waits_for_the_bulk_removal_of_its_key(c):
+    make_counters(c, "purged")
+    for nodes in (2, REMOTE), (REMOTE, 2), (REMOTE, REMOTE):
+        check_bulk_removal(c, "purged", *nodes)
 
 
 @test

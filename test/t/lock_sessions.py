@@ -66,6 +66,32 @@ class Session:
         poll("a wait for the other session", lambda: self.is_waiting_for(blocker), SECONDS)
 
 
+def check_bulk_removal(c, table, remover_node, inserter_node):
+    """The table has a unique `id` and a column `n`. Only the first rows get value locks."""
+    few_locks = "SET nodedb.bulk_keys = 100; "
+    first = f"DELETE FROM {table} WHERE id <= 200; "
+    delete = f"DELETE FROM {table} WHERE id > 200"
+    insert = f"INSERT INTO {table} SELECT i, 7 FROM generate_series(%d, 201, -1) i "
+    some, many, skip = insert % 220, insert % 500, "ON CONFLICT DO NOTHING"
+    for removal, insertion, end, expected in (
+            (first + delete, some + skip, "COMMIT", ("ok", "20")),
+            (first + delete, some + skip, "ROLLBACK", ("ok", "0")),
+            (first + delete, some, "COMMIT", ("ok", "20")),
+            (first + delete, f"INSERT INTO {table} VALUES (201, 0)", "ROLLBACK", ("23505", "0")),
+            (first + delete, some + "ON CONFLICT (id) DO UPDATE SET n = 8", "COMMIT", ("ok", "20")),
+            (first + f"UPDATE {table} SET id = -id", some + skip, "COMMIT", ("ok", "20")),
+            (delete, few_locks + many + skip, "COMMIT", ("ok", "300"))):
+        c.execute(1, f"DELETE FROM {table}; INSERT INTO {table} SELECT generate_series(1, 220), 0")
+        with Sessions(c) as s:
+            inserter = s.on(inserter_node, f"TABLE {table}")
+            remover = s.on(remover_node, "BEGIN; " + few_locks + removal)
+            inserter.run(f"INSERT INTO {table} VALUES (0, 0)")  # A new key does not wait.
+            inserter.wait_for(remover, insertion)
+            remover.run(end)
+            equal((inserter.outcome(), c.value(1, f"SELECT count(*) FROM {table} WHERE n = 7")),
+                  expected, f"{removal}, {insertion}, {end}")
+
+
 class Load:
     """Runs a transaction in a loop on each of the nodes, without retries, inside a `with` block."""
 

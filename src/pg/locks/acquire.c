@@ -4,7 +4,7 @@
  *
  * Invariants:
  * 1. A transaction lists at most about nodedb.bulk_keys locks, and fewer when the node is crowded.
- *    Beyond that it locks all rows of a table at once, and takes no locks on values.
+ *    Beyond that it locks all rows of a table at once, and takes no locks on values (removals.h).
  * 2. A backend whose node lags does not keep a new lock while it waits for the applier.
  * 3. For a remote group, the branch waits for the lock's index before the next request.
  */
@@ -103,7 +103,7 @@ uint64 lock_acquire_global_index(void)
 /* The locks of remote rows get this flag only when they are listed. */
 static void note_global_index(const LockWanted *wanted, uint64 index)
 {
-	if (wanted->spec.flags & LOCKS_REMOTE)
+	if ((wanted->spec.flags & LOCKS_REMOTE) && wanted->group == PLACEMENT_DEFAULT)
 		global_index = Max(global_index, index);
 }
 
@@ -436,6 +436,30 @@ bool lock_acquire(const LockWanted *wanted, uint32 *number)
 		!replicas_group_is_remote(wanted->group))
 		lock_holders_await_branches(wanted->rel, wanted->tid, wanted->spec.mode);
 	return true;
+}
+
+bool lock_acquire_skips_values(void)
+{
+	return has_too_many() && lock_owner_policy() == LOCK_POLICY_WAIT;
+}
+
+void lock_acquire_briefly(const LockWanted *wanted)
+{
+	uint32 number = lock_owner_has(&wanted->spec) ? 0 : take_and_apply(wanted);
+
+	if (number != 0)
+		lock_owner_release(number, number);
+}
+
+void lock_acquire_announced(const LockWanted *rows, const LockSpec *announcement)
+{
+	LockWanted wanted = {.group = LOCKS_TABLE_GROUP, .spec = *announcement};
+	LockReply reply;
+
+	if (find_all_rows(&rows->spec) == NULL)
+		(void) lock_all_rows(rows);
+	memset(&lock_events_slot()->note, 0, sizeof(TableLockNote));
+	await_reply(&wanted, lock_owner_ask(wanted.group, announcement, false), &reply);
 }
 
 void lock_acquire_gate(uint64 gate, bool is_exclusive)

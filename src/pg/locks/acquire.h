@@ -24,6 +24,12 @@ typedef struct LockWanted
  * new lock, or 0 if none had to be added.
  */
 extern bool lock_acquire(const LockWanted *wanted, uint32 *number);
+/* Whether lock_acquire() ignores values, because the transaction has too many locks. */
+extern bool lock_acquire_skips_values(void);
+/* Waits for the lock and releases it, however many locks the transaction has. */
+extern void lock_acquire_briefly(const LockWanted *wanted);
+/* Locks all rows of the table, and then takes a table lock that has no note (removals.c). */
+extern void lock_acquire_announced(const LockWanted *rows, const LockSpec *announcement);
 /* Starts a request without waiting, and returns its number or 0. */
 extern uint32 lock_acquire_begin(const LockWanted *wanted);
 /* Completes it like lock_acquire(). No other lock may have been asked for since. */

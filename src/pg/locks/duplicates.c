@@ -8,6 +8,8 @@
  */
 #include "duplicates.h"
 
+#include "rows.h"
+
 #include "scale/remote/storage_internal.h"
 #include "state/replica/row_storage.h"
 
@@ -15,6 +17,7 @@
 #include "access/tableam.h"
 #include "catalog/index.h"
 #include "executor/executor.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
 /* The sessions of one node share a value's lock, unless the table is remote. */
@@ -44,4 +47,15 @@ void duplicates_check(Relation rel, Oid index_oid, TupleTableSlot *row)
 	FreeExecutorState(estate);
 	ExecDropSingleTupleTableSlot(existing);
 	index_close(index, NoLock);
+}
+
+bool duplicates_exist(Relation rel, Oid index_oid, const Datum *values, const bool *nulls)
+{
+	TupleTableSlot *existing = table_slot_create(rel, NULL);
+	bool exists = get_index_isvalid(index_oid) &&
+				  index_fetch_by_value(rel, index_oid, values, nulls, existing) &&
+				  !row_locks_is_own_version(rel, &existing->tts_tid);
+
+	ExecDropSingleTupleTableSlot(existing);
+	return exists;
 }

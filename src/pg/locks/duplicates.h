@@ -1,5 +1,5 @@
 /*
- * duplicates.h: reports a duplicate in one unique index before an INSERT waits for another index.
+ * duplicates.h: looks for a duplicate in a unique index before the row is inserted.
  */
 #ifndef NODEDB_LOCKS_DUPLICATES_H
 #define NODEDB_LOCKS_DUPLICATES_H
@@ -13,5 +13,7 @@
  * transaction holds the lock on that value.
  */
 extern void duplicates_check(Relation rel, Oid index_oid, TupleTableSlot *row);
+/* Whether a committed row has these values of the index's columns. */
+extern bool duplicates_exist(Relation rel, Oid index_oid, const Datum *values, const bool *nulls);
 
 #endif

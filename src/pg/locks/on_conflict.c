@@ -22,22 +22,26 @@
 
 /* The last transaction that has started a statement with ON CONFLICT. */
 static LocalTransactionId watching_lxid = InvalidLocalTransactionId;
+static LocalTransactionId skipping_lxid = InvalidLocalTransactionId; /* with DO NOTHING */
 
-static bool has_on_conflict(const Plan *plan)
+static void note_action(const Plan *plan)
 {
-	return plan != NULL && IsA(plan, ModifyTable) &&
-		   ((const ModifyTable *) plan)->onConflictAction != ONCONFLICT_NONE;
+	const ModifyTable *modify = (const ModifyTable *) plan;
+
+	if (plan == NULL || !IsA(plan, ModifyTable) || modify->onConflictAction == ONCONFLICT_NONE)
+		return;
+	watching_lxid = pg_lxid(MyProc);
+	if (modify->onConflictAction == ONCONFLICT_NOTHING)
+		skipping_lxid = watching_lxid;
 }
 
 void on_conflict_note_plan(const PlannedStmt *plan)
 {
-	bool found = has_on_conflict(plan->planTree);
 	ListCell *cell;
 
+	note_action(plan->planTree);
 	foreach (cell, plan->subplans)
-		found |= has_on_conflict(lfirst(cell));
-	if (found)
-		watching_lxid = pg_lxid(MyProc);
+		note_action(lfirst(cell));
 }
 
 static KeyIndex *find_key_index(Relation rel, Oid index)
@@ -55,6 +59,7 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	KeyIndex *index = find_key_index(scan->heapRelation, RelationGetRelid(scan->indexRelation));
 	Datum values[INDEX_MAX_KEYS];
 	bool nulls[INDEX_MAX_KEYS];
+	uint64 value;
 
 	if (index == NULL || keys == NULL || index->n_columns != key_count)
 		return;
@@ -65,7 +70,10 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	}
 	if (insert_batch_rows_ahead() >= MANY_ROWS)
 		lock_acquire_expect_many();
-	row_locks_before_value_search(scan->heapRelation, keys_value_or_null(index, values, nulls));
+	value = keys_value_or_null(index, values, nulls);
+	if (skipping_lxid == watching_lxid)
+		row_locks_before_skipping(scan->heapRelation, index->indexoid, values, nulls, value);
+	row_locks_before_value_search(scan->heapRelation, value);
 }
 
 static void before_dirty_scan(IndexScanDesc scan, ScanKey keys, int key_count)

@@ -18,6 +18,7 @@
 #include "duplicates.h"
 #include "events.h"
 #include "exclusion.h"
+#include "removals.h"
 #include "waiting.h"
 
 #include "capture/global_keys.h"
@@ -90,6 +91,12 @@ static void release_row(void)
 		lock_owner_release(provisional.row_number, provisional.row_number);
 	provisional.row_number = 0;
 	provisional.row_requested = false;
+}
+
+static void cancel_prefetch(void)
+{
+	if (provisional.row_requested)
+		release_row();
 }
 
 void row_locks_settle(void)
@@ -322,8 +329,7 @@ static bool acquire_value(Relation rel, NdGroupId group, const LockSpec *spec,
 	LockWanted wanted = {.rel = rel, .group = group, .spec = *spec, .policy = policy};
 	uint32 number;
 
-	if (provisional.row_requested)
-		release_row();
+	cancel_prefetch();
 	if (provisional.first_value == 0)
 		provisional.first_value = lock_owner_next_number();
 	lock_waiting_note_row(spec);
@@ -333,6 +339,18 @@ static bool acquire_value(Relation rel, NdGroupId group, const LockSpec *spec,
 static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 {
 	(void) acquire_value(rel, group, spec, LockWaitBlock);
+}
+
+/* This precedes the value's lock, which the remover may come to wait for. */
+static void await_bulk_removal(const RowCall *call, KeyIndex *index, TupleTableSlot *row)
+{
+	Datum values[INDEX_MAX_KEYS];
+	bool nulls[INDEX_MAX_KEYS];
+
+	if (row != NULL && removals_are_announced(call->entry->hash) &&
+		keys_index_values(call->rel, index, row, values, nulls) &&
+		duplicates_exist(call->rel, index->indexoid, values, nulls))
+		removals_await(call->rel);
 }
 
 /* PostgreSQL inserts into the indexes in the order of their OIDs. */
@@ -382,6 +400,10 @@ static void lock_unique_values(RowCall *call, KeyIndex *index, TupleTableSlot *n
 		return;
 	if (had)
 		lock_value(call->rel, call->entry->group, &old);
+	if (had && (!has || old.key != new.key))
+		removals_announce(call->rel);
+	if (has && (!had || old.key != new.key))
+		await_bulk_removal(call, index, next);
 	if (has)
 		lock_new_value(call, index->indexoid, &new, next);
 	if (has && call->duplicate_fails && !index->deferrable)
@@ -389,9 +411,15 @@ static void lock_unique_values(RowCall *call, KeyIndex *index, TupleTableSlot *n
 }
 
 /* No heap orders the writers of different shards, so the sessions of one node exclude each other. */
+static LockSpec global_spec(uint64 table_hash, uint64 value)
+{
+	return (LockSpec){
+		.table = table_hash, .key = value, .mode = LOCKS_VALUE, .flags = LOCKS_REMOTE};
+}
+
 static void lock_global_value(Relation shard, uint64 table_hash, uint64 value)
 {
-	LockSpec spec = {.table = table_hash, .key = value, .mode = LOCKS_VALUE, .flags = LOCKS_REMOTE};
+	LockSpec spec = global_spec(table_hash, value);
 
 	lock_value(shard, PLACEMENT_DEFAULT, &spec);
 	remote_require(PLACEMENT_DEFAULT, lock_acquire_global_index());
@@ -408,6 +436,9 @@ static void lock_global_values(const RowCall *call, const ShardKey *part, TupleT
 	if (call->values != NULL && old_values_hash(call->rel, part->index, call->values, call->nulls,
 												&value) == OLD_VALUE_HASHED)
 		lock_global_value(call->rel, part->key->table_hash, value);
+	if (call->values != NULL)
+		removals_announce(call->rel);
+	await_bulk_removal(call, part->index, next);
 	if (next != NULL &&
 		keys_unique(call->rel, part->index, next->tts_values, next->tts_isnull, &value))
 		lock_global_value(call->rel, part->key->table_hash, value);
@@ -434,6 +465,24 @@ static void lock_values(RowCall *call, TupleTableSlot *next, bool keys_change)
 		lock_value(call->rel, call->entry->group, lfirst(cell));
 }
 
+void row_locks_before_skipping(Relation rel, Oid index, const Datum *values, const bool *nulls,
+							   uint64 value)
+{
+	const RelationEntry *entry = relation_entry(RelationGetRelid(rel));
+	LockWanted wanted = {.group = entry->group,
+						 .spec = {.table = entry->hash, .key = value, .mode = LOCKS_VALUE}};
+
+	if (!needs_locks(rel))
+		return;
+	cancel_prefetch();
+	if (removals_are_announced(entry->hash) && duplicates_exist(rel, index, values, nulls))
+		removals_await(rel);
+	/* In a remote table, the lock is cheaper than the search. */
+	if (lock_acquire_skips_values() &&
+		(row_storage_is_remote(rel) || duplicates_exist(rel, index, values, nulls)))
+		lock_acquire_briefly(&wanted);
+}
+
 void row_locks_before_value_search(Relation rel, uint64 value)
 {
 	RelationEntry *entry;
@@ -458,6 +507,9 @@ void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 va
 	if (!provisional.searches_value)
 		release_values();
 	lock_global_value(shard, table_hash, value);
+	if (lock_acquire_skips_values())
+		lock_acquire_briefly(
+			&(LockWanted){.group = PLACEMENT_DEFAULT, .spec = global_spec(table_hash, value)});
 	provisional.searches_value = true;
 }
 
@@ -568,12 +620,6 @@ bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode, Lo
 }
 
 /* ---- prefetching ---- */
-
-static void cancel_prefetch(void)
-{
-	if (provisional.row_requested)
-		release_row();
-}
 
 void row_locks_prefetch(QueryDesc *query)
 {

@@ -24,6 +24,9 @@ extern bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode m
  */
 extern void row_locks_after(TM_Result result);
 
+/* DO NOTHING locks no row. This waits for the value's remover if either has too many locks. */
+extern void row_locks_before_skipping(Relation rel, Oid index, const Datum *values,
+									  const bool *nulls, uint64 value);
 /* ON CONFLICT is about to look for this value of a unique index, or has found a row with it. */
 extern void row_locks_before_value_search(Relation rel, uint64 value);
 extern void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value);

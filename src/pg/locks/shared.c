@@ -38,6 +38,8 @@ void lock_shared_init(void *at, bool found)
 	pg_atomic_init_u64(&lock_shared->requests, 0);
 	for (int i = 0; i < LOCK_GRANTS; i++)
 		pg_atomic_init_u64(&lock_shared->grants[i].index, 0);
+	for (int i = 0; i < LOCK_REMOVALS; i++)
+		pg_atomic_init_u64(&lock_shared->removals[i], 0);
 	for (int i = 0; i < MaxBackends; i++)
 		SpinLockInit(&lock_slots[i].lock);
 }
@@ -52,6 +54,11 @@ bool lock_shared_enabled(void)
 LockGrant *lock_shared_grants(uint64 table, uint8 mode)
 {
 	return &lock_shared->grants[(table + mode) % (LOCK_GRANTS / LOCK_GRANT_WAYS) * LOCK_GRANT_WAYS];
+}
+
+pg_atomic_uint64 *lock_shared_removal(uint64 hash)
+{
+	return &lock_shared->removals[hash % LOCK_REMOVALS];
 }
 
 bool lock_shared_table_is_current(NdGroupId group, uint64 index)
@@ -79,6 +86,8 @@ static void put_name(NdBuf *out, const char *name)
 
 void lock_shared_encode_note(const TableLockNote *note, NdBuf *out)
 {
+	if (note->name[0] == '\0')
+		return;
 	nd_buf_u64(out, note->schema_index);
 	nd_buf_u32(out, note->group);
 	nd_buf_u32(out, note->patience_ms);

@@ -23,6 +23,7 @@
 #define LOCK_GRANTS 128
 #define LOCK_GRANT_WAYS 4
 #define LOCK_VISITS 4096
+#define LOCK_REMOVALS 4096
 #define LOCK_VERDICTS 64
 #define LOCK_SHOWN_WAITS 8192
 
@@ -199,6 +200,7 @@ typedef struct LockShared
 	pg_atomic_uint32 visits_changed;   /* raft worker: counts its changes */
 	pg_atomic_uint32 progress_changed; /* an applier sets it, the raft worker clears it */
 	SharedVisit visits[LOCK_VISITS];
+	pg_atomic_uint64 removals[LOCK_REMOVALS]; /* raft worker: see lock_shared_removal() */
 
 	pg_atomic_uint32 check_wanted;	/* guard sets it, the raft worker clears it */
 	pg_atomic_uint32 collect_asked; /* raft worker: counts its requests */
@@ -229,6 +231,8 @@ extern void lock_shared_init(void *at, bool found);
 extern bool lock_shared_enabled(void);
 /* The first of the LOCK_GRANT_WAYS places that a grant can have. */
 extern LockGrant *lock_shared_grants(uint64 table, uint8 mode);
+/* When the announcements with this hash, or a similar one, ended (removals.c); or DT_NOEND. */
+extern pg_atomic_uint64 *lock_shared_removal(uint64 hash);
 /* Copies a visit. Returns false if the place is free. */
 extern bool lock_shared_visit(uint32 i, SharedVisit *visit);
 /* Whether this node's applier has no changes of a table left to make, up to the group's `index`. */
@@ -244,7 +248,7 @@ static inline uint8 lock_shared_key_mode(LOCKMODE mode)
 	return (uint8) (KEY_REL_ACCESS_SHARE - AccessShareLock + mode);
 }
 
-/* The note as it travels, at most LOCKS_NOTE_BYTES_MAX long. */
+/* The note as it travels, at most LOCKS_NOTE_BYTES_MAX long. It is empty if it has no name. */
 extern void lock_shared_encode_note(const TableLockNote *note, NdBuf *out);
 extern bool lock_shared_decode_note(const uint8 *data, size_t len, TableLockNote *note);
 

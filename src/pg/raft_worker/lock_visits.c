@@ -14,6 +14,7 @@
 
 #include "nodes/pg_list.h"
 #include "utils/memutils.h"
+#include "utils/timestamp.h"
 
 /* For the shared visit with the same position: when to stop waiting for the applier. */
 static uint64 deadline_ms[LOCK_VISITS];
@@ -23,6 +24,20 @@ static uint32 unreported_count;
 static uint64 clock_ms;
 static uint64 checked_ms;
 static List *skipped = NIL; /* LockVisitId to report at once; in TopMemoryContext */
+
+/* A visit without a note, which only announces a bulk removal (locks/removals.c). */
+typedef struct Removal
+{
+	LockVisitId id;
+	pg_atomic_uint64 *end;
+} Removal;
+
+static List *removals = NIL; /* in TopMemoryContext */
+
+static bool is_same_visit(LockVisitId a, LockVisitId b)
+{
+	return a.node == b.node && a.owner == b.owner && a.number == b.number;
+}
 
 static void wake_applier(Oid database)
 {
@@ -41,8 +56,8 @@ static int find_visit(LockVisitId id)
 	{
 		const SharedVisit *visit = &lock_shared->visits[i];
 
-		if (visit->state != VISIT_FREE && visit->state != VISIT_LEFT && visit->id.node == id.node &&
-			visit->id.owner == id.owner && visit->id.number == id.number)
+		if (visit->state != VISIT_FREE && visit->state != VISIT_LEFT &&
+			is_same_visit(visit->id, id))
 			return i;
 	}
 	return -1;
@@ -115,13 +130,48 @@ static uint64 applier_absent_since_ms(Oid database)
 	return since_ms;
 }
 
+static void begin_removal(const LockVisit *visit)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+	Removal *removal = palloc(sizeof(Removal));
+
+	*removal = (Removal){visit->id, lock_shared_removal(visit->spec.table)};
+	removals = lappend(removals, removal);
+	pg_atomic_write_u64(removal->end, DT_NOEND);
+	MemoryContextSwitchTo(caller);
+}
+
+static void end_removal(LockVisitId id)
+{
+	pg_atomic_uint64 *end = NULL;
+	ListCell *cell;
+
+	foreach (cell, removals)
+	{
+		Removal *removal = lfirst(cell);
+
+		if (!is_same_visit(removal->id, id))
+			continue;
+		end = removal->end;
+		removals = foreach_delete_current(removals, cell);
+		pfree(removal);
+	}
+	foreach (cell, removals)
+		if (((Removal *) lfirst(cell))->end == end)
+			return;
+	if (end != NULL)
+		pg_atomic_write_u64(end, (uint64) GetCurrentTimestamp());
+}
+
 void lock_visits_begin(void *ctx, const LockVisit *visit)
 {
 	SharedVisit shared = {.state = VISIT_INACTIVE, .id = visit->id, .spec = visit->spec};
 	bool own = visit->id.node == nodedb_shared->self;
 	int i = find_visit(visit->id);
 
-	if (own)
+	if (visit->note_len == 0)
+		begin_removal(visit);
+	else if (own)
 		notify_owner(visit->id);
 	if (i < 0 && lock_shared_decode_note(visit->note, visit->note_len, &shared.note) &&
 		(i = find_free_slot()) >= 0)
@@ -146,6 +196,7 @@ void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index)
 {
 	int i = find_visit(id);
 
+	end_removal(id);
 	if (i < 0)
 		return;
 	set_unreported(i, false);

@@ -18,6 +18,7 @@
 #include "search.h"
 
 #include "locks/acquire.h"
+#include "locks/removals.h"
 #include "locks/rows.h"
 #include "placement.h"
 #include "scale/remote/insert_batch.h"
@@ -260,6 +261,12 @@ static Conflict find_conflict(Upsert *upsert, const Target *target, const ShardK
 	search = key_search_create_one(part->key, value.values, value.nulls);
 	(void) key_search_newest(list_make1(search),
 							 Max(upsert->required, lock_acquire_global_index()));
+	if (search->hits[0].count > 0 && !upsert->updates &&
+		removals_await_in_shard(search->key->shards[search->hits[0].shards[0]]))
+	{
+		read_know(PLACEMENT_DEFAULT);
+		(void) key_search_newest(list_make1(search), commit_base(PLACEMENT_DEFAULT));
+	}
 	if (search->hits[0].count == 0)
 		return CONFLICT_NONE;
 	row_locks_value_found();

@@ -22,6 +22,7 @@
 #include "capture/parts.h"
 #include "capture/readset.h"
 #include "locks/acquire.h"
+#include "locks/removals.h"
 #include "placement.h"
 #include "scale/remote/insert_batch.h"
 #include "session/commit_internal.h"
@@ -249,12 +250,27 @@ static int search_batch(const Batch *batch, uint64 required)
 	return -1;
 }
 
+static void await_bulk_removals(const KeySearch *search)
+{
+	List *shards = NIL;
+	ListCell *cell;
+
+	for (const KeyHit *hit = search->hits; hit < search->hits + search->count; hit++)
+		for (int i = 0; hit->count >= 2 && i < 2; i++)
+			shards = list_append_unique_oid(shards, search->key->shards[hit->shards[i]]);
+	foreach (cell, shards)
+		(void) removals_await_in_shard(lfirst_oid(cell));
+}
+
 static void check_batch(const Batch *batch, uint64 required)
 {
+	ListCell *cell;
 	int first;
 
 	if (search_batch(batch, required) < 0)
 		return;
+	foreach (cell, batch->searches)
+		await_bulk_removals(lfirst(cell));
 	/* Without its lock, the other row may be one whose removal the client already knows of. */
 	read_know(PLACEMENT_DEFAULT);
 	first = search_batch(batch, commit_base(PLACEMENT_DEFAULT));
