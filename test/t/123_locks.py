@@ -201,6 +201,28 @@ def dropping_waits_for_all_that_it_locks(c):
 
 
 @test
+def a_reader_of_the_default_partition_can_write_while_attach_waits(c):
+    c.execute(1, """
+        CREATE TABLE routed (id int, n int) PARTITION BY LIST (id);
+        CREATE TABLE routed_0 PARTITION OF routed FOR VALUES IN (0);
+        CREATE TABLE routed_rest PARTITION OF routed DEFAULT""")
+    for i, (node, has_writer) in enumerate(itertools.product((1, 2), (False, True)), 1):
+        c.execute(1, f"CREATE TABLE routed_{i} (LIKE routed)")
+        with Sessions(c) as s:
+            reader, ddl = s.on(node, "BEGIN; TABLE routed"), s.on(1)
+            ddl.wait_for(reader,
+                         f"ALTER TABLE routed ATTACH PARTITION routed_{i} FOR VALUES IN ({i})")
+            reader.run("UPDATE routed SET n = 1")
+            other = s.on(3, "BEGIN; SELECT FROM routed WHERE id = 0")
+            if has_writer:
+                other.run("INSERT INTO routed VALUES (0)")
+            reader.run("COMMIT")
+            if has_writer:
+                other.run("UPDATE routed SET n = 2; COMMIT")
+            equal(ddl.outcome(), "ok", f"case {i}")
+
+
+@test
 def concurrent_index_leaves_a_long_reader_alone(c):
     make_counters(c, "report")
     with Sessions(c) as s:

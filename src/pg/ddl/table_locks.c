@@ -253,12 +253,75 @@ static void lock_all_or_none(Locking *locking)
 	PG_END_TRY();
 }
 
+typedef struct AttachAttempt
+{
+	const DdlCommand *command;
+	List *awaited;
+	List *tried;
+	bool is_trying;
+	bool any;
+} AttachAttempt;
+
+static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
+{
+	ListCell *cell;
+
+	attempt->is_trying = wait == TABLE_LOCK_NOWAIT;
+	foreach (cell, relids)
+		if (list_member_oid(attempt->command->relations, lfirst_oid(cell)))
+			attempt->any |= table_locks_acquire(
+				lfirst_oid(cell), ddl_relation_lock_mode(attempt->command, lfirst_oid(cell)), wait);
+}
+
+static void await_and_try(void *arg)
+{
+	AttachAttempt *attempt = arg;
+
+	lock_each(attempt, attempt->awaited, TABLE_LOCK_QUEUE);
+	lock_each(attempt, attempt->tried, TABLE_LOCK_NOWAIT);
+}
+
+static bool tried_table_is_busy(void *arg, const ErrorData *error)
+{
+	return ((AttachAttempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+}
+
+/*
+ * ATTACH PARTITION excludes the table's writers, and also the readers of its default partition. A
+ * transaction can go from either role to the other, so the command must not wait for one kind while
+ * it blocks the other. If both are present, it excludes them with one lock on the parent.
+ */
+static bool lock_default_for_attach(const DdlCommand *c, const AlterTableStmt *stmt)
+{
+	AttachAttempt attempt = {c};
+	Oid parent;
+	Oid partition;
+
+	if (linitial_node(AlterTableCmd, stmt->cmds)->subtype != AT_AttachPartition)
+		return false;
+	parent = RangeVarGetRelid(stmt->relation, NoLock, true);
+	partition = get_default_partition_oid(parent);
+	if (!list_member_oid(c->relations, parent) || !list_member_oid(c->relations, partition))
+		return false;
+	attempt.tried = find_all_inheritors(partition, NoLock, NULL);
+	attempt.awaited = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), attempt.tried);
+	for (int i = 0; i < 2; i++)
+	{
+		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
+			return attempt.any;
+		attempt = (AttachAttempt){c, .awaited = attempt.tried, .tried = attempt.awaited};
+	}
+	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
+}
+
 bool ddl_lock_relations(const DdlCommand *c)
 {
 	Locking locking = {.command = c};
 
 	if (!ddl_locks_relations(c))
 		return false;
+	if (IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE)
+		locking.any = lock_default_for_attach(c, (AlterTableStmt *) c->stmt);
 	/* A user who has set lock_timeout wants it to fail instead. */
 	if (IsA(c->stmt, CallStmt) && LockTimeout == 0 &&
 		list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
