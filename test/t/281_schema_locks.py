@@ -57,6 +57,29 @@ def writers_survive_the_canceled_commit_of_a_schema_change(c):
             equal([near.end(), far.end(), changer.end()], ["ok", "ok", outcome], event)
 
 
+@test
+def writers_survive_the_terminated_commit_of_a_schema_change(c):
+    make(c, "CREATE TABLE ended (id int)", "CREATE TABLE ahead (id int)")
+    activity = "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+    with Client(c, 3) as changer, Client(c, 3) as near, Client(c, 3) as ahead:
+        changer.execute("BEGIN; ALTER TABLE ended ADD v int; SET nodedb.commit_timeout = '5min';"
+                        " SET nodedb.stop_at = 'before-propose,before-turn'")
+        near.execute("BEGIN; SELECT")
+        near.start("INSERT INTO ended VALUES (1); COMMIT")
+        wait_until_blocked(c, near, changer)
+        stopped(c, 3, "before-propose", changer.start("COMMIT").pid)
+        ahead.start("SET nodedb.stop_at = 'in-turn'; INSERT INTO ahead VALUES (1)")
+        stopped(c, 3, "in-turn", ahead.pid)
+        release(c, 3, "before-propose")
+        stopped(c, 3, "before-turn", changer.pid)
+        release(c, 3, "before-turn")
+        local(c, 3, "SELECT pg_terminate_backend($1)", changer.pid)
+        release(c, 3, "in-turn")
+        equal((near.end(), ahead.end(), changer.end()), ("ok", "ok", "ok"))
+        poll("the session to end", lambda: not c.execute(3, activity, changer.pid), SECONDS)
+    equal(on_each(c, "SELECT count(*) FROM ended WHERE v IS NULL"), "1")
+
+
 def migrate_together(c, suffix, user, *places):
     """One client has a migration open in each place, and commits them at the end."""
     clients = [Client(c, node, database, user) for node, database in places]

@@ -91,7 +91,7 @@ static struct
 	bool		awaited;		/* it ends when the connected nodes show it */
 	uint64		index;			/* granted schema change, or awaited: of the entry in group 1 */
 	bool		cancel_held;
-	TimestampTz cancel_due;		/* when a held cancel ends the wait for the verdict; 0: none has come */
+	TimestampTz cancel_due;		/* when a held cancel or termination ends the wait; 0: none has come */
 	bool		sync_saved;
 	int			sync_commit;	/* value of synchronous_commit to restore */
 	ErrorContextCallback context;
@@ -371,15 +371,14 @@ hold_cancel(bool held)
 	tx.cancel_held = held;
 }
 
-/* Lets a held cancel take effect if the verdict is slow. Returns how long the backend may sleep. */
+/* How much longer a schema change puts off a cancel or a termination. The first call starts that period. */
 static long
-limit_held_cancel(void)
+grace_left_ms(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
 	if (tx.cancel_due == 0)
 		tx.cancel_due = TimestampTzPlusMilliseconds(now, nodedb_commit_timeout / CANCEL_WAIT_SHARE);
-	hold_cancel(now < tx.cancel_due);
 	return TimestampDifferenceMilliseconds(now, tx.cancel_due);
 }
 
@@ -409,9 +408,13 @@ await_answer(void)
 					 errmsg("transaction was interrupted by replicated changes while waiting for the outcome of its commit"),
 					 hint_outcome()));
 		check_applying();
-		if (tx.cancel_held && QueryCancelPending)
-			pause_ms = limit_held_cancel();
-		CHECK_FOR_INTERRUPTS();
+		if (tx.cancel_held && (QueryCancelPending || ProcDiePending))
+		{
+			pause_ms = grace_left_ms();
+			hold_cancel(pause_ms > 0);
+		}
+		if (!tx.cancel_held || !ProcDiePending)
+			CHECK_FOR_INTERRUPTS();
 		if (queued && (pause_ms = wait_in_queue(began)) == 0)
 			return SLOT_TAKEN;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, pause_ms, queued ? PG_WAIT_LOCK | LOCKTAG_OBJECT : wait_events[WAIT_COMMIT_LOG]);
@@ -1125,7 +1128,8 @@ await_turn(void)
 					 errdetail("The cluster has accepted the transaction, and this node will apply it from the replicated log."),
 					 hint_outcome()));
 		check_applying();
-		CHECK_FOR_INTERRUPTS();
+		if (!tx.schema_change || !ProcDiePending || grace_left_ms() == 0)
+			CHECK_FOR_INTERRUPTS();
 	}
 	/* Decided while it waited: the applier has its ticket now, and passes over it. */
 	voided_check_parts(tx.ticket, commit_txn_id());
@@ -1196,8 +1200,13 @@ commit_pre_commit(void)
 	for (uint32 i = 0; i < n; i++)
 		leave_log(parts[i].group);
 	commit_remote_granted(parts, n, slot->index);
+	/* Opening the ledger can scan a catalog, which would serve the termination that was put off. */
+	if (tx.schema_change)
+		HOLD_INTERRUPTS();
 	if (tx.ticket != 0)
 		insert_ledger_rows(parts, n);
+	if (tx.schema_change)
+		RESUME_INTERRUPTS();
 	/* The other nodes commit while this one does. */
 	if (tx.schema_change && tx.ticket != 0 && nodedb_schema_wait > 0)
 		(void) wait_shown(1, tx.index, 0);
