@@ -348,6 +348,9 @@ void locks__visit_reported(LockSession *session, const LockRecord *record);
 /* The node may have restarted and lost its table locks. If not, its next session reports again. */
 void locks__visit_forget_reports(const LockSession *session);
 void locks__visit_complete(LockServer *server);
+/* The newest such table lock, or NULL. The mask UINT32_MAX compares only the process ID. */
+Hold *locks__visit_find(const LockServer *server, NdNodeId node, LockOwnerId owner,
+						uint64_t owner_mask, uint32_t number);
 
 /* ---- waits.c: collecting waits; deadlock.c: judging them ---- */
 

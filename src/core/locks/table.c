@@ -540,23 +540,12 @@ void locks__table_serve_all(LockServer *server)
 	}
 }
 
-static Hold *find_awaited_table_lock(const LockServer *server, const LockWait *wait)
-{
-	for (LockList *at = server->table_locks.prev; at != &server->table_locks; at = at->prev)
-	{
-		Hold *hold = LOCKS_ITEM(at, TableVisits, link)->hold;
-
-		if (hold->number == wait->number && locks_owner_pid(hold->owner->by_id.key) == wait->pid &&
-			hold->owner->session->channel.peer == wait->node)
-			return hold;
-	}
-	return NULL;
-}
-
 bool locks__table_pass(LockServer *server, const LockWait *upgrade, const LockWait *passed)
 {
-	Hold *want = find_awaited_table_lock(server, upgrade);
-	const Hold *held = find_awaited_table_lock(server, passed);
+	Hold *want =
+		locks__visit_find(server, upgrade->node, upgrade->pid, UINT32_MAX, upgrade->number);
+	const Hold *held =
+		locks__visit_find(server, passed->node, passed->pid, UINT32_MAX, passed->number);
 	Blockers blockers = {0};
 
 	if (server->paused || want == NULL || want->held || held == NULL || !held->held ||

@@ -108,14 +108,15 @@ void locks__visit_forget_reports(const LockSession *session)
 	}
 }
 
-static Hold *find_table_lock(const LockServer *server, const LockRecord *record)
+Hold *locks__visit_find(const LockServer *server, NdNodeId node, LockOwnerId owner,
+						uint64_t owner_mask, uint32_t number)
 {
 	for (LockList *at = server->table_locks.prev; at != &server->table_locks; at = at->prev)
 	{
 		Hold *hold = LOCKS_ITEM(at, TableVisits, link)->hold;
 
-		if (hold->number == record->number && hold->owner->by_id.key == record->owner &&
-			hold->owner->session->channel.peer == record->node)
+		if (hold->number == number && (hold->owner->by_id.key & owner_mask) == owner &&
+			hold->owner->session->channel.peer == node)
 			return hold;
 	}
 	return NULL;
@@ -124,7 +125,7 @@ static Hold *find_table_lock(const LockServer *server, const LockRecord *record)
 void locks__visit_reported(LockSession *session, const LockRecord *record)
 {
 	LockServer *server = session->server;
-	Hold *hold = find_table_lock(server, record);
+	Hold *hold = locks__visit_find(server, record->node, record->owner, UINT64_MAX, record->number);
 	TableVisits *visits = hold != NULL ? hold->visits : NULL;
 
 	if (visits == NULL || !hold->held || visits->complete ||

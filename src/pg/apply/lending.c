@@ -111,15 +111,20 @@ bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag)
 	return tag->locktag_type == LOCKTAG_RELATION && admit_process(waiter, tag, MaxLockMode);
 }
 
+bool lending_is_queued(PGPROC *proc, const LOCKTAG *tag)
+{
+	const LOCK *lock = proc != NULL ? *(LOCK *volatile *) &proc->waitLock : NULL;
+
+	return lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0;
+}
+
 bool lending_is_awaited(const LOCKTAG *tag, LOCKMODE mode)
 {
 	for (NodedbBulk *b = nodedb_bulks; b < nodedb_bulks + bulk_count(); b++)
 	{
 		PGPROC *proc = is_replaying(b) ? BackendPidGetProc(b->pid) : NULL;
-		const LOCK *lock = proc != NULL ? *(LOCK *volatile *) &proc->waitLock : NULL;
 
-		if (lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0 &&
-			DoLockModesConflict(proc->waitLockMode, mode))
+		if (lending_is_queued(proc, tag) && DoLockModesConflict(proc->waitLockMode, mode))
 			return true;
 	}
 	return false;

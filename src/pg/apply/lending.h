@@ -13,6 +13,8 @@
 /* For the guard: grants the lock that this process waits for, if only other waiters are in its way. */
 extern bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag);
 
+/* Whether the process, which may be NULL, waits for this lock. */
+extern bool lending_is_queued(PGPROC *proc, const LOCKTAG *tag);
 /* Whether some bulk applier is replaying a transaction. */
 extern bool lending_is_wanted(void);
 /* Whether some bulk applier waits for the table, in a mode that conflicts with this one. */

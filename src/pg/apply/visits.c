@@ -202,14 +202,6 @@ static bool would_block_bulk_applier(const HeldVisit *visit)
 		   table_locks_local_mode(visit->tag.locktag_field2) <= RowExclusiveLock;
 }
 
-static bool owner_is_queued(const SharedVisit *shared, const LOCKTAG *tag)
-{
-	PGPROC *proc = owner_process(shared);
-	const LOCK *lock = proc != NULL ? *(LOCK *volatile *) &proc->waitLock : NULL;
-
-	return lock != NULL && memcmp(&lock->tag, tag, sizeof(LOCKTAG)) == 0;
-}
-
 /*
  * The pin for one request must not block another that is ready. Either both are for SHARE, or the
  * other is an upgrade that has passed. That one first takes its place ahead of the other waiters.
@@ -223,7 +215,7 @@ static bool would_block_ready_owner(const HeldVisit *visit)
 			held[i].tag.locktag_field2 == visit->tag.locktag_field2 && read_visit(i, &other) &&
 			other.state == VISIT_COMPLETE &&
 			(!DoLockModesConflict(held[i].mode, visit->mode) ||
-			 owner_is_queued(&other, &visit->tag)))
+			 lending_is_queued(owner_process(&other), &visit->tag)))
 			return true;
 	return false;
 }

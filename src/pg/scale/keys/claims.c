@@ -25,6 +25,7 @@
 #include "locks/removals.h"
 #include "placement.h"
 #include "scale/remote/insert_batch.h"
+#include "scale/remote/storage_internal.h"
 #include "session/commit_internal.h"
 #include "session/read_internal.h"
 #include "util/monotonic.h"
@@ -167,16 +168,10 @@ pg_noreturn static void raise_duplicate(KeySearch *search, int number)
 	Relation index = index_open(search->key->index, AccessShareLock);
 	SoughtValues sought = {search->values, search->count};
 	int at = number * search->key->columns->natts;
-	char *value;
 
 	shard_scan_decode(&sought, index);
-	value = BuildIndexValueDescription(index, &sought.values[at], &sought.nulls[at]);
 	read_duplicate_forget();
-	ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
-					errmsg("duplicate key value violates unique constraint \"%s\"",
-						   RelationGetRelationName(index)),
-					value != NULL ? errdetail("Key %s already exists.", value) : 0,
-					errtableconstraint(table, RelationGetRelationName(index))));
+	index_raise_duplicate(table, index, &sought.values[at], &sought.nulls[at]);
 }
 
 /* The searches for some claims. For each claim, `owners` has its search and `numbers` its value. */
