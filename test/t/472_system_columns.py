@@ -190,6 +190,8 @@ def a_function_gets_the_same_columns_from_a_view(c):
 def a_ctid_does_not_survive_resharding(c):
     replicas.place(c, 3, [1])
     c.execute(1, "CREATE TABLE job (id int); INSERT INTO job SELECT generate_series(1, 30)")
+    c.execute(1, "CREATE FUNCTION fourth() RETURNS SETOF tid STABLE LANGUAGE sql"
+              " AS 'SELECT ctid FROM job WHERE id = 4'")
     for change in ("create_distributed_table('job', 'id', 2)",
                    "change_shard_count('job', 4, false)", "undistribute_table('job')"):
         with c.connect(1) as session:
@@ -197,8 +199,7 @@ def a_ctid_does_not_survive_resharding(c):
             lookup = "SELECT id FROM job WHERE ctid = '%s'" % session.value(
                 "SELECT ctid FROM job WHERE id = 4")
             equal(session.value(lookup), "4")
-            equal(session.execute("SELECT id FROM job WHERE ctid::text IN"
-                                  " (SELECT ctid::text FROM job WHERE id = 4)"), [("4",)])
+            equal(session.execute("SELECT id FROM job, fourth() f WHERE ctid = f"), [("4",)])
             session.execute("SELECT nodedb." + change)
             fails("0A000" if "create" in change else "55000", session.execute, lookup)
     replicas.place(c, 3, [2])
