@@ -7,7 +7,7 @@ has what they lack: nodedb.locks, load, several groups, large transactions and t
 import itertools
 
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
-from lock_sessions import SECONDS, Load, Sessions, check_bulk_removal
+from lock_sessions import SECONDS, Load, Sessions, check_bulk_removal, check_range_removal
 from workers import paused
 
 setup(nodes=3, init_options="data_groups => 2", conf=["deadlock_timeout = 100ms"])
@@ -513,6 +513,12 @@ def large_update_waits_and_is_waited_for(c):
             bulk.connection.execute("COMMIT")
         equal(holder.result(), [("2",)])
     equal(c.value(3, f"SELECT n FROM large WHERE id = {rows}"), "11")
+
+
+@test
+def do_nothing_waits_for_a_deletion_under_an_exclusion_constraint(c):
+    make_counters(c, "booked", group=2)
+    check_range_removal(c, "booked", 1, 2)
 
 
 @test

@@ -6,7 +6,7 @@ order two transactions shows as 40001.
 """
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
-from lock_sessions import Load, Sessions, check_bulk_removal
+from lock_sessions import Load, Sessions, check_bulk_removal, check_range_removal
 from scenario import release, stop_applier
 from unprepared import unprepared
 
@@ -68,6 +68,12 @@ def sessions_without_the_rows_wait_for_each_other(c):
         for _ in range(10):
             for session in (holder, other, replica):
                 session.run("SELECT FROM waits FOR UPDATE NOWAIT")
+
+
+@test
+def do_nothing_waits_for_a_deletion_under_an_exclusion_constraint(c):
+    make_counters(c, "booked")
+    check_range_removal(c, "booked", 2, REMOTE)
 
 
 @test

@@ -92,6 +92,28 @@ def check_bulk_removal(c, table, remover_node, inserter_node):
                   expected, f"{removal}, {insertion}, {end}")
 
 
+def check_range_removal(c, table, remover_node, inserter_node):
+    """The table has the columns `id` and `n`, and gets a constraint that has no value locks."""
+    insert = f"INSERT INTO {table} VALUES (0, 220) ON CONFLICT DO NOTHING"
+    for constraint, undo in (
+            (f"ALTER TABLE {table} ADD CONSTRAINT apart EXCLUDE USING gist"
+             " (int4range(n, n + 1) WITH &&)", f"ALTER TABLE {table} DROP CONSTRAINT apart"),
+            (f"CREATE UNIQUE INDEX apart ON {table} ((n::bit(9)))", "DROP INDEX apart")):
+        c.execute(1, f"TRUNCATE {table}; {constraint}")
+        for first, end, count in (220, "COMMIT", "1"), (220, "ROLLBACK", "0"), (1, "COMMIT", "1"):
+            c.execute(1, f"DELETE FROM {table};"
+                      f" INSERT INTO {table} SELECT i, i FROM generate_series({first}, 220) i")
+            with Sessions(c) as s:
+                inserter = s.on(inserter_node, f"TABLE {table}")
+                remover = s.on(remover_node,
+                               f"BEGIN; SET nodedb.bulk_keys = 100; DELETE FROM {table}")
+                inserter.wait_for(remover, insert)
+                remover.run(end)
+                equal(inserter.outcome(), "ok", constraint)
+                equal(c.value(1, f"SELECT count(*) FROM {table} WHERE id = 0"), count, constraint)
+        c.execute(1, undo)
+
+
 class Load:
     """Runs a transaction in a loop on each of the nodes, without retries, inside a `with` block."""
 

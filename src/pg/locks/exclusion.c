@@ -255,3 +255,17 @@ List *exclusion_locks(Relation rel, const RelationEntry *entry, const RelationIn
 	}
 	return change.locks;
 }
+
+List *exclusion_search_locks(Relation rel, uint64 table, Relation index, const Datum *values,
+							 const bool *nulls)
+{
+	IndexEntry entry = {.present = true};
+
+	for (int i = 0; i < IndexRelationGetNumberOfKeyAttributes(index); i++)
+	{
+		entry.values[i] = values[i];
+		entry.nulls[i] = nulls[i];
+		entry.present &= !nulls[i] || index->rd_index->indnullsnotdistinct;
+	}
+	return add_lock(NIL, rel, index, BuildIndexInfo(index), &entry, table);
+}

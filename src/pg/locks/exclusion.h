@@ -13,5 +13,8 @@
  */
 extern List *exclusion_locks(Relation rel, const RelationEntry *entry, const RelationInfo *info,
 							 Datum *values, bool *nulls, TupleTableSlot *next);
+/* The same for the values that ON CONFLICT looks for in one such index. */
+extern List *exclusion_search_locks(Relation rel, uint64 table, Relation index, const Datum *values,
+									const bool *nulls);
 
 #endif

@@ -61,12 +61,17 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	bool nulls[INDEX_MAX_KEYS];
 	uint64 value;
 
-	if (index == NULL || keys == NULL || index->n_columns != key_count)
+	if (keys == NULL || IndexRelationGetNumberOfKeyAttributes(scan->indexRelation) != key_count)
 		return;
 	for (int i = 0; i < key_count; i++)
 	{
 		values[i] = keys[i].sk_argument;
 		nulls[i] = (keys[i].sk_flags & SK_ISNULL) != 0;
+	}
+	if (index == NULL)
+	{
+		row_locks_before_range_search(scan->heapRelation, scan->indexRelation, values, nulls);
+		return;
 	}
 	if (insert_batch_rows_ahead() >= MANY_ROWS)
 		lock_acquire_expect_many();
@@ -76,20 +81,40 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	row_locks_before_value_search(scan->heapRelation, value);
 }
 
+/* Only DO NOTHING can use an exclusion constraint. */
+static bool may_be_arbiter(Relation index)
+{
+	if (index->rd_index->indisexclusion)
+		return skipping_lxid == watching_lxid;
+	return index->rd_index->indisunique && index->rd_rel->relam == BTREE_AM_OID;
+}
+
+static amrescan_function original_rescan(Relation index)
+{
+	IndexAmRoutine *routine;
+	amrescan_function rescan;
+
+	if (index->rd_rel->relam == BTREE_AM_OID)
+		return btrescan;
+	routine = GetIndexAmRoutine(index->rd_amhandler);
+	rescan = routine->amrescan;
+	pfree(routine);
+	return rescan;
+}
+
 static void before_dirty_scan(IndexScanDesc scan, ScanKey keys, int key_count)
 {
 	if (watching_lxid == pg_lxid(MyProc) && scan->heapRelation != NULL &&
-		scan->indexRelation->rd_index->indisunique &&
-		scan->indexRelation->rd_rel->relam == BTREE_AM_OID)
+		may_be_arbiter(scan->indexRelation))
 		lock_searched_value(scan, keys, key_count);
 }
 
-static void rescan_unique(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orderbys,
-						  int orderby_count)
+static void rescan_arbiter(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orderbys,
+						   int orderby_count)
 {
 	if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
 		before_dirty_scan(scan, keys, key_count);
-	btrescan(scan, keys, key_count, orderbys, orderby_count);
+	original_rescan(scan->indexRelation)(scan, keys, key_count, orderbys, orderby_count);
 }
 
 void on_conflict_watch_indexes(Relation rel)
@@ -107,8 +132,8 @@ void on_conflict_watch_indexes(Relation rel)
 
 		if (!RelationIsValid(index))
 			continue;
-		if (index->rd_index->indisunique && index->rd_indam->amrescan == btrescan)
-			index->rd_indam->amrescan = rescan_unique;
+		if (may_be_arbiter(index) && index->rd_indam->amrescan == original_rescan(index))
+			index->rd_indam->amrescan = rescan_arbiter;
 		RelationClose(index);
 	}
 	list_free(indexes);

@@ -444,6 +444,16 @@ static void lock_global_values(const RowCall *call, const ShardKey *part, TupleT
 		lock_global_value(call->rel, part->key->table_hash, value);
 }
 
+static void lock_ranges(const RowCall *call, const List *ranges)
+{
+	const ListCell *cell;
+
+	if (ranges != NIL && removals_are_announced(call->entry->hash))
+		removals_await(call->rel);
+	foreach (cell, ranges)
+		lock_value(call->rel, call->entry->group, lfirst(cell));
+}
+
 /* `next` is NULL for a deletion. Unless `keys_change`, plain columns keep their values. */
 static void lock_values(RowCall *call, TupleTableSlot *next, bool keys_change)
 {
@@ -461,8 +471,9 @@ static void lock_values(RowCall *call, TupleTableSlot *next, bool keys_change)
 			lock_unique_values(call, info->uniques[i], next);
 	if (info->exclusive)
 		ranges = exclusion_locks(call->rel, call->entry, info, call->values, call->nulls, next);
-	foreach (cell, ranges)
-		lock_value(call->rel, call->entry->group, lfirst(cell));
+	lock_ranges(call, ranges);
+	if (ranges != NIL && call->values != NULL)
+		removals_announce(call->rel);
 }
 
 void row_locks_before_skipping(Relation rel, Oid index, const Datum *values, const bool *nulls,
@@ -483,6 +494,30 @@ void row_locks_before_skipping(Relation rel, Oid index, const Datum *values, con
 		lock_acquire_briefly(&wanted);
 }
 
+static void begin_search(const RelationEntry *entry)
+{
+	if (!provisional.searches_value)
+		release_values();
+	/* After TM_Updated, ON CONFLICT searches again. Losing the row's lock could starve it. */
+	if (provisional.row.table != entry->hash)
+		release_row();
+}
+
+void row_locks_before_range_search(Relation rel, Relation index, const Datum *values,
+								   const bool *nulls)
+{
+	RowCall call;
+
+	if (!needs_locks(rel))
+		return;
+	begin_call(&call, rel);
+	cancel_prefetch();
+	begin_search(call.entry);
+	lock_ranges(&call, exclusion_search_locks(rel, call.entry->hash, index, values, nulls));
+	provisional.searches_value = true;
+	end_call(&call);
+}
+
 void row_locks_before_value_search(Relation rel, uint64 value)
 {
 	RelationEntry *entry;
@@ -490,11 +525,7 @@ void row_locks_before_value_search(Relation rel, uint64 value)
 	if (!needs_locks(rel))
 		return;
 	entry = relation_entry(RelationGetRelid(rel));
-	if (!provisional.searches_value)
-		release_values();
-	/* After TM_Updated, ON CONFLICT searches again. Losing the row's lock could starve it. */
-	if (provisional.row.table != entry->hash)
-		release_row();
+	begin_search(entry);
 	lock_value(rel, entry->group,
 			   &(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
 	provisional.searches_value = true;
