@@ -73,7 +73,8 @@ def sessions_without_the_rows_wait_for_each_other(c):
 @test
 def do_nothing_waits_for_a_deletion_under_an_exclusion_constraint(c):
     make_counters(c, "booked")
-    check_range_removal(c, "booked", 2, REMOTE)
+    for nodes in (2, REMOTE), (REMOTE, 2):
+        check_range_removal(c, "booked", *nodes)
 
 
 @test

@@ -100,6 +100,11 @@ def check_range_removal(c, table, remover_node, inserter_node):
              " (int4range(n, n + 1) WITH &&)", f"ALTER TABLE {table} DROP CONSTRAINT apart"),
             (f"CREATE UNIQUE INDEX apart ON {table} ((n::bit(9)))", "DROP INDEX apart")):
         c.execute(1, f"TRUNCATE {table}; {constraint}")
+        with Sessions(c) as s:
+            winner, loser = s.on(remover_node, "BEGIN; " + insert), s.on(inserter_node)
+            loser.wait_for(winner, "BEGIN; " + insert.replace("(0,", "(1,") + "; COMMIT")
+            winner.run("COMMIT")
+            equal((loser.outcome(), c.execute(1, f"SELECT id FROM {table}")), ("ok", [("0",)]))
         for first, end, count in (220, "COMMIT", "1"), (220, "ROLLBACK", "0"), (1, "COMMIT", "1"):
             c.execute(1, f"DELETE FROM {table};"
                       f" INSERT INTO {table} SELECT i, i FROM generate_series({first}, 220) i")

@@ -508,7 +508,8 @@ void row_locks_before_range_search(Relation rel, Relation index, const Datum *va
 {
 	RowCall call;
 
-	if (!needs_locks(rel))
+	/* The search after a speculative insertion finds that row, which must keep its locks. */
+	if (!needs_locks(rel) || changing_level != 0)
 		return;
 	begin_call(&call, rel);
 	cancel_prefetch();
