@@ -3,6 +3,7 @@
 import re
 
 from harness import equal, fails, long_program, main, poll, same_everywhere, setup, test
+from postgres import MAJOR
 import replicas
 from scenario import SECONDS, Session, local, make, metric, release, stop_applier, stopped
 
@@ -251,10 +252,11 @@ def a_move_uses_the_search_path_of_the_build(c):
     source, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
     path = "SET search_path = public, app; SET enable_seqscan = off; SET jit = off;"
     lookup = path + "SELECT count(*) FROM pathed WHERE outer_key(n) = 2"
+    schema = "app." if MAJOR >= 17 else ""  # Since 17, a build ignores the search_path.
     function = "CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT %s';"
     c.execute(source, "CREATE SCHEMA app;" + path + function % ("app.abs", "0")
               + function % ("app.inner_key", "abs($1) + 1")
-              + function % ("outer_key", "inner_key($1)")
+              + function % ("outer_key", schema + "inner_key($1)")
               + "CREATE INDEX pathed_key ON pathed (outer_key(n));"
               "ALTER TABLE pathed ADD EXCLUDE (outer_key(id) WITH =) DEFERRABLE;"
               "INSERT INTO pathed VALUES (1, 1)")
