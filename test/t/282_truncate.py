@@ -8,12 +8,12 @@ import os
 import subprocess
 
 from harness import Cluster, Error, equal, long_test, main, poll, same_everywhere, setup, test
+from harness import skip
 from cluster import BIN
 from large import applied
 from postgres import MAJOR
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 from scenario import wait_until_blocked
-from skips import skip
 import replicas
 import untidy
 
