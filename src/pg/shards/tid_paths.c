@@ -173,9 +173,13 @@ static bool joins_by_tid(const PlannerInfo *root)
 	const ListCell *cell;
 
 	foreach (cell, root->eq_classes)
-		if (linitial_node(EquivalenceMember, lfirst_node(EquivalenceClass, cell)->ec_members)
-				->em_datatype == TIDOID)
+	{
+		/* Since PostgreSQL 16, the removal of a join can leave a class empty. */
+		const List *members = lfirst_node(EquivalenceClass, cell)->ec_members;
+
+		if (members != NIL && linitial_node(EquivalenceMember, members)->em_datatype == TIDOID)
 			return true;
+	}
 	return false;
 }
 
