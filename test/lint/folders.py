@@ -45,7 +45,7 @@ MAY_USE = {
     COMPARE: {"sequence", "session", "capture", REMOTE},
     "ddl": {"activity", "sequence", "session", "locks", "capture", REMOTE},
     "arrays": set(),
-    "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", "tableam", REMOTE},
+    "shards": {"arrays", "ddl", "sequence", "session", "locks", "capture", REMOTE},
     "jobs": {"ddl", "session", "capture"},
     "tableam": {KEYS, "ddl", "session", "locks", "capture", REMOTE},
     "apply": {REMOTE, COMPARE, "ddl", "largeobject", "sequence", "session", "locks", "capture",

@@ -14,6 +14,7 @@
 #include "capture/writeset_internal.h"
 #include "scale/remote/insert_batch.h"
 #include "scale/remote/storage.h"
+#include "scale/remote/storage_internal.h"
 
 #include "access/nbtree.h"
 #include "storage/proc.h"
@@ -89,19 +90,6 @@ static bool may_be_arbiter(Relation index)
 	return index->rd_index->indisunique && index->rd_rel->relam == BTREE_AM_OID;
 }
 
-static amrescan_function original_rescan(Relation index)
-{
-	IndexAmRoutine *routine;
-	amrescan_function rescan;
-
-	if (index->rd_rel->relam == BTREE_AM_OID)
-		return btrescan;
-	routine = GetIndexAmRoutine(index->rd_amhandler);
-	rescan = routine->amrescan;
-	pfree(routine);
-	return rescan;
-}
-
 static void before_dirty_scan(IndexScanDesc scan, ScanKey keys, int key_count)
 {
 	if (watching_lxid == pg_lxid(MyProc) && scan->heapRelation != NULL &&
@@ -114,7 +102,8 @@ static void rescan_arbiter(IndexScanDesc scan, ScanKey keys, int key_count, Scan
 {
 	if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY)
 		before_dirty_scan(scan, keys, key_count);
-	original_rescan(scan->indexRelation)(scan, keys, key_count, orderbys, orderby_count);
+	index_original_routine(scan->indexRelation)
+		->amrescan(scan, keys, key_count, orderbys, orderby_count);
 }
 
 void on_conflict_watch_indexes(Relation rel)
@@ -132,7 +121,8 @@ void on_conflict_watch_indexes(Relation rel)
 
 		if (!RelationIsValid(index))
 			continue;
-		if (may_be_arbiter(index) && index->rd_indam->amrescan == original_rescan(index))
+		if (may_be_arbiter(index) &&
+			index->rd_indam->amrescan == index_original_routine(index)->amrescan)
 			index->rd_indam->amrescan = rescan_arbiter;
 		RelationClose(index);
 	}

@@ -53,7 +53,7 @@ typedef struct Mapping
 	bool expects_shard; /* the statement compares the OID of a partition's shard */
 } Mapping;
 
-static List *separate_functions; /* the planner must not inline them */
+static List *non_inlinable_functions; /* their queries use system columns of shards */
 
 /* ---- system columns ---- */
 
@@ -312,7 +312,7 @@ static Query *preview_inlining(const RangeTblEntry *source, Query *statement)
 }
 
 /* A function can also get a system column from a view or a policy, so its text does not suffice. */
-static bool separate_inlined_functions(Node *node, Query *statement)
+static bool find_non_inlinable_functions(Node *node, Query *statement)
 {
 	const RangeTblEntry *source = (RangeTblEntry *) node;
 	const FuncExpr *call;
@@ -322,16 +322,16 @@ static bool separate_inlined_functions(Node *node, Query *statement)
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, separate_inlined_functions, statement,
+		return query_tree_walker((Query *) node, find_non_inlinable_functions, statement,
 								 QTW_EXAMINE_RTES_BEFORE | QTW_IGNORE_JOINALIASES);
 	if (!IsA(node, RangeTblEntry))
-		return expression_tree_walker(node, separate_inlined_functions, statement);
+		return expression_tree_walker(node, find_non_inlinable_functions, statement);
 	body = source->rtekind == RTE_FUNCTION ? (Node *) preview_inlining(source, statement) : NULL;
 	if (!names_sharded_column(body, &(Mapping){0}))
-		return separate_inlined_functions(body, statement);
+		return find_non_inlinable_functions(body, statement);
 	call = (FuncExpr *) linitial_node(RangeTblFunction, source->functions)->funcexpr;
 	caller = MemoryContextSwitchTo(TopMemoryContext);
-	separate_functions = lappend_oid(separate_functions, call->funcid);
+	non_inlinable_functions = lappend_oid(non_inlinable_functions, call->funcid);
 	MemoryContextSwitchTo(caller);
 	return false;
 }
@@ -342,7 +342,7 @@ PlannedStmt *shard_system_columns_plan(Query *query, PlannerCall *call)
 
 	if (!shard_tree_may_exist())
 		return planner_next(query, call);
-	(void) separate_inlined_functions((Node *) query, query);
+	(void) find_non_inlinable_functions((Node *) query, query);
 	if (names_sharded_column((Node *) query, &outside) && !rights_are_nodedbs() &&
 		shard_tree_is_supported())
 	{
@@ -366,7 +366,7 @@ bool shard_system_columns_wants_call(Oid function)
 	if (function < FirstNormalObjectId || user_code_language(function) != SQLlanguageId ||
 		!get_func_retset(function))
 		return false;
-	if (list_member_oid(separate_functions, function))
+	if (list_member_oid(non_inlinable_functions, function))
 		return true;
 	row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	body = SysCacheGetAttr(PROCOID, row, Anum_pg_proc_prosqlbody, &is_text);

@@ -11,7 +11,7 @@
 #include "moved_triggers.h"
 #include "shard_tid.h"
 #include "shard_tree.h"
-#include "tableam/fetched_rows.h"
+#include "state/replica/fetched_rows.h"
 
 #include "access/tableam.h"
 #include "catalog/pg_language.h"

@@ -8,13 +8,13 @@
  *    protected by what their caller locks. The one exception is the row that ON CONFLICT DO NOTHING found: it is looked at again here.
  */
 #include "tableam.h"
-#include "fetched_rows.h"
 
 #include "access/htup_details.h"
 #include "access/heapam.h"
 #include "access/xact.h"
 #include "capture/readset.h"
 #include "state/member/damage.h"
+#include "state/replica/fetched_rows.h"
 #include "state/replica/resharded.h"
 #include "ddl/trust_checks.h"
 #include "state/applier/index_aside.h"
@@ -23,8 +23,6 @@
 #include "locks/rows.h"
 #include "session/read.h"
 #include "utils/snapmgr.h"
-
-FetchedRow	fetched_rows[2];
 
 TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, struct ScanKeyData *key, ParallelTableScanDesc parallel, uint32 flags)
 {

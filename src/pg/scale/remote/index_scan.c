@@ -46,7 +46,7 @@ void (*remote_before_dirty_scan)(IndexScanDesc scan, ScanKey keys, int count) = 
 static List *originals; /* in TopMemoryContext */
 static bool checking_duplicate;
 
-static const IndexAmRoutine *original_routine(Relation index)
+const IndexAmRoutine *index_original_routine(Relation index)
 {
 	MemoryContext caller;
 	OriginalRoutine *original;
@@ -84,7 +84,7 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 	checking_duplicate = false;
 	if (fetch == NULL)
 	{
-		original_routine(scan->indexRelation)
+		index_original_routine(scan->indexRelation)
 			->amrescan(scan, keys, key_count, orderings, ordering_count);
 		return;
 	}
@@ -163,7 +163,7 @@ static bool proxy_next(IndexScanDesc scan, ScanDirection direction)
 	RemoteFetch *fetch = fetch_of(scan);
 
 	if (fetch == NULL)
-		return original_routine(scan->indexRelation)->amgettuple(scan, direction);
+		return index_original_routine(scan->indexRelation)->amgettuple(scan, direction);
 	if (!cursor_is_started(fetch->cursor))
 		start_scan(scan, fetch, direction);
 	fetch->row = cursor_next(fetch->cursor, direction, &scan->xs_recheck);
@@ -256,8 +256,8 @@ static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer
 						 IndexUniqueCheck check, bool unchanged, struct IndexInfo *info)
 {
 	if (!row_storage_is_remote(rel))
-		return original_routine(index)->aminsert(index, values, nulls, tid, rel, check, unchanged,
-												 info);
+		return index_original_routine(index)->aminsert(index, values, nulls, tid, rel, check,
+													   unchanged, info);
 	if (check == UNIQUE_CHECK_NO || remote_is_empty() ||
 		(check != UNIQUE_CHECK_EXISTING && !modify_may_conflict(index, tid)))
 		return true;

@@ -102,6 +102,8 @@ extern bool index_has_duplicate(Relation rel, Relation index, const Datum *value
 /* Fetch a row that has these values in a B-tree, and is committed or this transaction's own. */
 extern bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values,
 								 const bool *nulls, TupleTableSlot *row);
+/* The routines of the index's access method, without nodedb's wrappers. */
+extern const struct IndexAmRoutine *index_original_routine(Relation index);
 pg_noreturn extern void index_raise_duplicate(Relation rel, Relation index, Datum *values,
 											  bool *nulls);
 /* Raise 23505 if a stored row with these index values has a duplicate. */

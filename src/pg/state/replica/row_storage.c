@@ -3,9 +3,13 @@
  */
 #include "row_storage.h"
 
+#include "fetched_rows.h"
+
 #include "held_rows.h"
 #include "replicas.h"
 #include "util/process_mode.h"
+
+FetchedRow fetched_rows[2];
 
 const TableAmRoutine *row_storage_remote = NULL;
 int row_storage_physical = 0;
