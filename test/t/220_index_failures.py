@@ -433,7 +433,9 @@ def a_rebuild_on_one_node_is_reported_until_all_nodes_compare(c):
         equal(unverified(c, "k_"), [[], [], []], command)
     equal(by_index(c, 3, "k", "k_moded", "moded(v) = 'aother'"), "1")
     make(c, "CREATE OR REPLACE FUNCTION pure(text) RETURNS text IMMUTABLE LANGUAGE sql RETURN 'x'",
-         "DROP INDEX " + ", ".join(doubtful), "CLUSTER k USING k_pkey")
+         "DROP INDEX " + ", ".join(doubtful))
+    with Session(c, 1, "SET nodedb.replicate_ddl = off") as alone:
+        alone.execute("VACUUM FULL k")
     equal(unverified(c, "k_"), [["k_pure"], [], []])
     make(c, "REINDEX TABLE k")
     equal(unverified(c, "k_"), [[], [], []])

@@ -479,6 +479,33 @@ def reindex_uses_the_new_body_of_an_inlined_function(c):
     make(c, "DROP TABLE shifted")
 
 
+@test
+def a_rewrite_gives_all_nodes_the_keys_of_a_replaced_function(c):
+    define = "CREATE OR REPLACE FUNCTION lift(int) RETURNS int IMMUTABLE RETURN $1 + %d"
+    make(c, define % 0, "CREATE ROLE outsider", "CREATE TABLE lifted (id int PRIMARY KEY, a int)",
+         "CREATE UNIQUE INDEX ON lifted (lift(a))",
+         "INSERT INTO lifted SELECT g, g FROM generate_series(1, 9) g")
+    shifts = iter(range(100, 10000, 100))
+
+    def check_rewrite(command, found="9", role="NONE"):
+        by = next(shifts)
+        c.execute(1, define % by)
+        with Session(c, 2, "SET ROLE " + role) as session:
+            session.execute(command)
+        for node in c:
+            equal(c.value(node, "SET LOCAL enable_seqscan = off;"
+                          f" SELECT count(*) FROM lifted WHERE lift(a) > {by}"), found)
+
+    for command in ("VACUUM FULL lifted", "CLUSTER lifted USING lifted_pkey", "CLUSTER",
+                    "BEGIN; CLUSTER lifted; COMMIT"):
+        check_rewrite(command)
+    check_rewrite("VACUUM FULL lifted", found="0", role="outsider")
+    make(c, "SELECT nodedb.create_distributed_table('lifted', 'id', 3)", "REINDEX TABLE lifted")
+    check_rewrite("VACUUM FULL lifted")
+    check_rewrite("CLUSTER lifted USING lifted_pkey")
+    make(c, "DROP TABLE lifted", "DROP ROLE outsider")
+
+
 @long_test
 def another_node_finishes_the_plan_of_a_lost_one(c):
     """The lost node later splits its own rows when it replays the changes."""

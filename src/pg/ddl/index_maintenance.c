@@ -4,7 +4,7 @@
  *
  * Both commands are node-local, but a REINDEX gives an outdated index (index_outdated.h) other keys,
  * and CLUSTER ... USING marks its index in the catalog. So an ordinary schema change precedes the
- * command: REINDEX INDEX or ALTER TABLE ... CLUSTER ON.
+ * command: REINDEX INDEX or ALTER TABLE ... CLUSTER ON. VACUUM FULL and CLUSTER rebuild indexes too.
  *
  * The same schema change replaces a REINDEX INDEX that names an unverified index (index_notes.h),
  * because only a build on all nodes is compared. Commands for whole tables stay on their node.
@@ -145,14 +145,19 @@ bool index_maintenance_includes(const ReindexStmt *stmt, Oid index)
 	}
 }
 
-/* The role that rebuilds the index, or InvalidOid if the command does not include it. */
+/*
+ * The role that rebuilds the index, or InvalidOid if the command does not include it. Here and below,
+ * `stmt` is NULL for the rewrite of a table, whose privileges the caller has checked.
+ */
 static Oid find_rebuilder(const ReindexStmt *stmt, Oid index)
 {
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(IndexGetRelation(index, true), &form) || !get_index_isvalid(index) ||
-		index_is_unshared(index) || !index_maintenance_includes(stmt, index))
+		index_is_unshared(index) || (stmt != NULL && !index_maintenance_includes(stmt, index)))
 		return InvalidOid;
+	if (stmt == NULL)
+		return superuser() ? GetUserId() : form.relowner;
 	if (stmt->kind == REINDEX_OBJECT_SCHEMA)
 		return object_ownercheck(NamespaceRelationId, form.relnamespace, GetUserId())
 				   ? form.relowner
@@ -329,22 +334,13 @@ static void check_global_keys(const ReindexStmt *stmt, const List *indexes, bool
 	}
 }
 
-static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
+/* Returns true if it has rebuilt the index `only`. */
+static bool rebuild_listed(const ReindexStmt *stmt, const List *indexes, Oid only, bool may_commit)
 {
-	bool concurrently = index_maintenance_is_concurrent(stmt);
-	Oid named = stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
-												   : InvalidOid;
-	Oid only = has_only_common_options(stmt) ? named : InvalidOid;
-	List *indexes = index_outdated_list();
+	bool concurrently = stmt != NULL && index_maintenance_is_concurrent(stmt);
 	bool is_done = false;
-	ListCell *cell;
+	const ListCell *cell;
 
-	if (index_unshared_is_unfinished(named) &&
-		object_ownercheck(RelationRelationId, named, GetUserId()))
-		index_unshared_refuse(named);
-	if (needs_comparison(only))
-		indexes = list_append_unique_oid(indexes, only);
-	global_index_refuse_pending(named);
 	check_global_keys(stmt, indexes, may_commit);
 	foreach (cell, indexes)
 	{
@@ -370,6 +366,33 @@ static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
 			index_maintenance_commit();
 	}
 	return is_done;
+}
+
+static bool replicate_reindex(const ReindexStmt *stmt, bool may_commit)
+{
+	Oid named = stmt->kind == REINDEX_OBJECT_INDEX ? RangeVarGetRelid(stmt->relation, NoLock, true)
+												   : InvalidOid;
+	Oid only = has_only_common_options(stmt) ? named : InvalidOid;
+	List *indexes = index_outdated_list();
+
+	if (index_unshared_is_unfinished(named) &&
+		object_ownercheck(RelationRelationId, named, GetUserId()))
+		index_unshared_refuse(named);
+	if (needs_comparison(only))
+		indexes = list_append_unique_oid(indexes, only);
+	global_index_refuse_pending(named);
+	return rebuild_listed(stmt, indexes, only, may_commit);
+}
+
+void index_maintenance_before_rewrite(const List *tables, bool may_commit)
+{
+	List *indexes = NIL;
+	ListCell *cell;
+
+	foreach (cell, nodedb_replicate_ddl ? index_outdated_list() : NIL)
+		if (list_member_oid(tables, IndexGetRelation(lfirst_oid(cell), true)))
+			indexes = lappend_oid(indexes, lfirst_oid(cell));
+	(void) rebuild_listed(NULL, indexes, InvalidOid, may_commit);
 }
 
 static bool is_rebuilt_already(const Node *stmt, const char *text)

@@ -15,7 +15,9 @@
  * Returns true if it has done all of the command's work.
  */
 extern bool index_maintenance_replicate(const Node *stmt, bool is_top_level);
-/* Whether this is the REINDEX INDEX that the function above runs as a schema change. */
+/* Rebuilds the tables' outdated indexes on all nodes. The caller checks the privileges. */
+extern void index_maintenance_before_rewrite(const List *tables, bool may_commit);
+/* Whether this is the REINDEX INDEX that a function above runs as a schema change. */
 extern bool index_maintenance_is_replicated(const ReindexStmt *stmt);
 extern bool index_maintenance_is_concurrent(const ReindexStmt *stmt);
 /* Whether the command names the index or something that contains it, regardless of privileges. */

@@ -80,7 +80,14 @@ static List *list_marks(void)
 
 List *index_outdated_list(void)
 {
-	return list_concat_unique_oid(NIL, list_marks());
+	List *indexes = NIL;
+	ListCell *cell;
+
+	/* Sharding turns an index into a partitioned one, and gives its parts new keys on all nodes. */
+	foreach (cell, list_marks())
+		if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_INDEX)
+			indexes = list_append_unique_oid(indexes, lfirst_oid(cell));
+	return indexes;
 }
 
 int index_outdated_count_changes(Oid index)

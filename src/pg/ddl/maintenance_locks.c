@@ -674,6 +674,19 @@ static void run_reindex(UtilityCall *call, const ReindexStmt *stmt, bool may_com
 
 /* ---- CLUSTER ---- */
 
+/* A rewrite would give an outdated index its new keys on this node alone. */
+static void rebuild_outdated_indexes(const List *relids, bool may_process_all, bool may_commit)
+{
+	List *tables = NIL;
+	const ListCell *cell;
+
+	foreach (cell, relids)
+		if (may_process_all || may_maintain(lfirst_oid(cell)))
+			tables = lappend_oid(tables, table_of(lfirst_oid(cell)));
+	if (databases_current_is_replicated() && give_way_node_serves())
+		index_maintenance_before_rewrite(tables, may_commit);
+}
+
 /* The indexes by which PostgreSQL would cluster in separate transactions, or NIL. */
 static List *list_clustering_indexes(const ClusterStmt *stmt)
 {
@@ -739,6 +752,8 @@ static void run_cluster(UtilityCall *call, const ClusterStmt *stmt, bool may_com
 	foreach (cell, indexes)
 		if (is_cluster_target(stmt, lfirst_oid(cell)))
 			targets = lappend_oid(targets, lfirst_oid(cell));
+	rebuild_outdated_indexes(targets != NIL ? targets : list_make1_oid(find_named(stmt->relation)),
+							 false, may_commit);
 	if (!any_needs_own_command(targets))
 	{
 		run_named(call, stmt->relation, AccessExclusiveLock, may_commit);
@@ -842,10 +857,15 @@ static void vacuum_one(const Step *step)
 static void run_vacuum_full(UtilityCall *call, const VacuumStmt *stmt)
 {
 	List *unlocked = NIL; /* the other tables share a command if they are consecutive */
+	List *tables = list_vacuumed(stmt);
+	List *relids = NIL;
 	bool is_split = false;
 	ListCell *cell;
 
-	foreach (cell, list_vacuumed(stmt))
+	foreach (cell, tables)
+		relids = lappend_oid(relids, lfirst_node(VacuumRelation, cell)->oid);
+	rebuild_outdated_indexes(relids, owns_database(), true);
+	foreach (cell, tables)
 	{
 		VacuumRelation *table = lfirst(cell);
 
