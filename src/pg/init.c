@@ -173,6 +173,7 @@ _PG_init(void)
 
 	/* These register callbacks with PostgreSQL or with lower layers. Their order does not matter. */
 	advisory_init();
+	backup_relocate_tablespaces();
 	catalog_guard_init();
 	ddl_shards_init();
 	definitions_init();

@@ -355,6 +355,27 @@ def files_outside_the_data_directory_are_restored_elsewhere(c):
         c.execute(node, "DROP TABLESPACE space")
 
 
+@test
+def a_restore_keeps_out_of_a_tablespace_that_is_newer_than_the_backup(c):
+    runner = backed_up(c)
+    location = c.servers[runner].dir + "/newer"
+    shell("mkdir " + location)
+    c.execute(runner, "CREATE TABLESPACE newer LOCATION '%s'" % location)
+    c.execute(runner, "CREATE TABLE recent TABLESPACE newer AS SELECT 1 AS id")
+    c.execute(runner, "SELECT nodedb.restore_point('newer')")
+    assert not re.search("40003.*restore point", c.log(runner))
+    flush_archive(c, runner)
+    with new_site(c) as (new, server):
+        restore(server)
+        restored = new.value(1, "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
+                             " WHERE spcname = 'newer'")
+        assert restored.startswith(server.data + "-tablespaces/"), restored
+        equal(new.value(1, "UPDATE recent SET id = id + 1 RETURNING id"), "2")
+    equal(c.value(runner, "TABLE recent"), "1")
+    c.execute(runner, "DROP TABLE recent")
+    c.execute(runner, "DROP TABLESPACE newer")
+
+
 @long_test
 def with_a_factor_only_a_node_with_all_data_takes_backups(c):
     old = backed_up(c)

@@ -11,4 +11,7 @@
 /* The data directory has copies of the three configuration files, with this suffix. */
 #define BACKUP_CONFIG_SUFFIX ".nodedb-backup"
 
+/* This environment variable tells a recovering server where to put new tablespaces. */
+#define BACKUP_TABLESPACES_VARIABLE "NODEDB_RESTORED_TABLESPACES"
+
 #endif

@@ -213,7 +213,8 @@ hint_outcome(void)
 static void
 outcome_context(void *arg)
 {
-	if (!tx.outcome_open || geterrcode() == ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN)
+	/* The callback also runs for log messages, such as that of a restore point. */
+	if (!tx.outcome_open || geterrcode() == ERRCODE_SUCCESSFUL_COMPLETION || geterrcode() == ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN)
 		return;
 	errcode(ERRCODE_T_R_STATEMENT_COMPLETION_UNKNOWN);
 	hint_outcome();

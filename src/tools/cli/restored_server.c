@@ -27,6 +27,7 @@
 #define POLL_MS 50
 #define PRIVATE_PORT "5432" /* only names the socket */
 #define TAIL_BYTES 4096
+#define LATER_TABLESPACES "%s/pg_later" /* no tablespace in the backup can have this name */
 
 /* A formatted string that lasts until the end of the enclosing block. */
 #define TEXT(...) format_into((char[2 *PATH_MAX]){0}, __VA_ARGS__)
@@ -263,7 +264,10 @@ static bool run_recovery(RestoredServer *r, const char *target)
 		target,
 		NULL};
 
+	if (setenv(BACKUP_TABLESPACES_VARIABLE, TEXT(LATER_TABLESPACES, r->tablespaces), 1) != 0)
+		return false;
 	r->postmaster = start_program(arguments, r->log);
+	unsetenv(BACKUP_TABLESPACES_VARIABLE);
 	while (r->postmaster != 0 && !interrupt_pending())
 	{
 		const char *line;
@@ -350,6 +354,7 @@ bool restored_server_fetch(RestoredServer *r, const Backup *backup)
 							   NULL};
 
 	stop_postmaster(r);
+	empty_directory(TEXT(LATER_TABLESPACES, r->tablespaces));
 	r->backup = backup;
 	report_step("restoring backup %s of stanza %s", backup->label, backup->stanza);
 	if (!run_program(arguments, r->data))

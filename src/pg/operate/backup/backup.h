@@ -21,4 +21,7 @@ extern bool backup_start_if_needed(void);
 /* This needs no transaction. The result is all zeros while backups are off. */
 extern BackupStatus backup_status(void);
 
+/* For _PG_init(). It acts only in a server that "nodedb restore" has started. */
+extern void backup_relocate_tablespaces(void);
+
 #endif
