@@ -284,6 +284,31 @@ def an_unreadable_value_is_repaired(c):
     c.execute(1, "DROP TABLE packed")
 
 
+@test
+def index_entries_of_lost_rows_do_not_outlive_the_repair(c):
+    c.execute(1, "CREATE TABLE stale (id int PRIMARY KEY, n int); CREATE INDEX ON stale (n);"
+                 " INSERT INTO stale VALUES (0, 0)")
+    c.wait_caught_up()
+    path = os.path.join(c.servers[ODD].data, c.value(ODD, "SELECT pg_relation_filepath('stale')"))
+    c.execute(ODD, "CHECKPOINT")
+    with open(path, "rb") as file:
+        old_rows = file.read()
+    c.execute(1, "INSERT INTO stale VALUES (2, 20), (1, 10)")
+    c.wait_caught_up()
+    c.stop(ODD)
+    with open(path, "wb") as file:
+        file.write(old_rows)
+    c.start(ODD)
+    c.wait_ready()
+    c.execute(ODD, "REINDEX INDEX stale_pkey")
+    a_round(c)
+    wait_repaired(c, ODD, "stale")
+    query = "SET enable_seqscan = off; %s SELECT id FROM stale WHERE n = 10"
+    equal(c.execute(ODD, query % ""), [("1",)])
+    assert "stale_n_idx" in str(c.execute(ODD, query % "EXPLAIN"))
+    c.execute(1, "DROP TABLE stale")
+
+
 @long_test
 def a_row_that_its_index_has_lost_is_not_duplicated(c):
     c.execute(1, "CREATE TABLE lost (id int PRIMARY KEY); INSERT INTO lost VALUES (1)")

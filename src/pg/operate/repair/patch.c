@@ -9,9 +9,10 @@
 
 #include "apply/apply_repair.h"
 #include "state/member/damage.h"
-#include "state/applier/index_aside.h"
+#include "state/applier/aside_list.h"
 
 #include "access/genam.h"
+#include "access/relation.h"
 #include "access/table.h"
 #include "access/tableam.h"
 #include "libpq/pqformat.h"
@@ -148,6 +149,48 @@ void repair__check_primary_key(Oid relid)
 	table_close(rel, AccessShareLock);
 }
 
+static void lock_briefly(Oid relid, LOCKMODE mode)
+{
+	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
+							 GUC_ACTION_LOCAL, true, 0, false);
+	LockRelationOid(relid, mode);
+}
+
+void repair__set_indexes_aside(Oid relid)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+	List *indexes = list_delete_oid(RelationGetIndexList(rel), pg_primary_key(rel));
+	ListCell *cell;
+
+	table_close(rel, AccessShareLock);
+	if (indexes != NIL)
+		lock_briefly(relid, AccessExclusiveLock);
+	foreach (cell, indexes)
+	{
+		Relation index = try_relation_open(lfirst_oid(cell), AccessShareLock);
+
+		if (index == NULL)
+			continue;
+		if (index->rd_index->indisvalid && !index_is_set_aside(index))
+			index_set_aside(index, "its table was damaged");
+		relation_close(index, NoLock);
+	}
+}
+
+bool repair__is_rebuilding_indexes(Oid relid)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+	bool is_rebuilding = false;
+	AsideIndex index;
+	ListCell *cell;
+
+	foreach (cell, RelationGetIndexList(rel))
+		is_rebuilding |=
+			aside_list_describe(lfirst_oid(cell), &index) && index.mark.failed_rebuilds == 0;
+	table_close(rel, AccessShareLock);
+	return is_rebuilding;
+}
+
 static void note_if_wrong(const RangeRow *row, void *arg)
 {
 	Patch *patch = arg;
@@ -210,9 +253,7 @@ void repair__patch(Repair *repair, const Vote *vote, TableLayout layout)
 	}
 	/* The snapshot keeps these row versions in place, so the scan need not block the applier. */
 	(void) range_visit(rel, &vote->range, PG_UINT64_MAX, note_if_wrong, &patch, &unused);
-	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
-							 GUC_ACTION_LOCAL, true, 0, false);
-	LockRelationOid(repair->relid, ExclusiveLock);
+	lock_briefly(repair->relid, ExclusiveLock);
 	changed = change_rows(rel, &patch, vote);
 	table_close(rel, NoLock);
 	repair->rows_changed += changed;

@@ -27,6 +27,7 @@ typedef struct Repair
 	int64 difference_number; /* the highest one among those ranges, or 0 */
 	bool is_copying;		 /* its group is not ready on this node, so the repair must wait */
 	bool index_checked;
+	bool indexes_set_aside;
 	uint64 rows_changed;
 	char *error; /* why the repair failed, or NULL; in `context` */
 	MemoryContext context;
@@ -42,6 +43,10 @@ extern void repair__record(Repair *repair);
 extern TableLayout repair__layout(Oid relid);
 /* Raise an error if the table has a primary key that does not find all its rows. */
 extern void repair__check_primary_key(Oid relid);
+/* Have the table's other indexes rebuilt, because their entries may point to lost rows. */
+extern void repair__set_indexes_aside(Oid relid);
+/* Whether an index of the table waits for its first rebuild. */
+extern bool repair__is_rebuilding_indexes(Oid relid);
 /*
  * Apply the difference between the lists of a vote. `layout` was taken before the vote. The caller
  * has set apply_active.

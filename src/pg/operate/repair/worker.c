@@ -7,6 +7,7 @@
  *    the voters won against this node.
  * 2. A table returns to service only if a vote agreed on each suspect range after the last patch of
  *    that range. After a mismatch (damage.h), every range is suspect.
+ * 3. By then, each secondary index has been rebuilt or is set aside.
  */
 #include "operate/repair/repair.h"
 
@@ -62,6 +63,7 @@ typedef struct LocalWork
 	Vote vote;
 	TableLayout layout;
 	uint64 mismatches; /* of the table, before it was verified */
+	bool is_rebuilding;
 } LocalWork;
 
 /*
@@ -114,6 +116,13 @@ static void patch_rows(LocalWork *work)
 static void check_index(LocalWork *work)
 {
 	repair__check_primary_key(work->repair->relid);
+}
+
+static void advance_rebuilds(LocalWork *work)
+{
+	if (!work->repair->indexes_set_aside)
+		repair__set_indexes_aside(work->repair->relid);
+	work->is_rebuilding = repair__is_rebuilding_indexes(work->repair->relid);
 }
 
 static void list_table(LocalWork *work)
@@ -219,6 +228,20 @@ static bool settle_range(Repair *repair, const CompareRange *range)
 
 /* ---- one table ---- */
 
+/* The node would refuse writes to a table whose unique index is set aside, so this waits. */
+static bool rebuild_indexes(Repair *repair)
+{
+	LocalWork work = {.repair = repair, .is_rebuilding = true};
+
+	while (work.is_rebuilding && repair->error == NULL)
+	{
+		repair->indexes_set_aside |= run_locally(advance_rebuilds, &work);
+		if (work.is_rebuilding)
+			background_sleep(POLL_MS);
+	}
+	return repair->error == NULL;
+}
+
 static bool repair_table(Repair *repair)
 {
 	if (!OidIsValid(repair->relid))
@@ -239,7 +262,7 @@ static bool repair_table(Repair *repair)
 		/* The applier may have supplied a row of which only the index entry was missing. */
 		if (mismatches > 0 && !run_locally(check_index, &work) && repair->error == NULL)
 			continue;
-		if (repair->error != NULL)
+		if (repair->error != NULL || !rebuild_indexes(repair))
 			return false;
 		if (run_locally(return_to_service, &work) && !damage_is_listed(repair->relid))
 		{
