@@ -158,8 +158,10 @@ typedef struct Build
 	bool unique;	   /* it is to become unique */
 	char *settings;	   /* an array literal of names and values; NULL: the node's own apply */
 	char *session;	   /* its description; set if `settings` is */
+	bool is_foreign;   /* in a builder: the session is on another node */
 	/* of the session */
-	Oid relid; /* the table that the command has named; InvalidOid for a rebuild */
+	char *tablespace; /* if the command names one */
+	Oid relid;		  /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
 	PendingKey key; /* its table is InvalidOid unless this is a global key */
 	Naming naming;
@@ -243,7 +245,7 @@ static char *choose_name(IndexStmt *stmt, const char *table, Oid schema, const c
 	}
 }
 
-/* The builders ignore the tablespace, so they do not report PostgreSQL's errors about it. */
+/* A builder gets the tablespace as its default, so it does not report PostgreSQL's errors about it. */
 static void check_tablespace(const char *name)
 {
 	Oid space = get_tablespace_oid(name, false);
@@ -367,14 +369,25 @@ static void refuse_hidden_tables(void)
 	catalog_scan_end(scan);
 }
 
+static void use_named_tablespace(const Build *b)
+{
+	if (b->tablespace != NULL)
+		setting_save("default_tablespace", b->tablespace);
+}
+
 static void describe_settings(Build *b, bool evaluates, bool calls_user_code)
 {
+	int level;
+
 	if (!cluster_runs_0_7())
 		return;
 	if (calls_user_code)
 		refuse_hidden_tables();
 	b->settings = print_settings(evaluates ? ddl_record_settings() : NIL);
+	level = NewGUCNestLevel();
+	use_named_tablespace(b);
 	b->session = pstrdup(worker_session_describe(calls_user_code));
+	AtEOXact_GUC(true, level);
 }
 
 static void announce_settings(const Build *b)
@@ -867,6 +880,7 @@ static void adopt(Build *b)
 	level = NewGUCNestLevel();
 	setting_save("client_min_messages", "warning");
 	setting_save("escape_string_warning", "off");
+	use_named_tablespace(b);
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
 	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
@@ -1230,6 +1244,7 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	if (compressed_default_method() == WIRE_METHOD_LZ4)
 		b.text = psprintf("%s" LZ4_COMMENT, b.text);
 	b.unique = analyzed->unique;
+	b.tablespace = analyzed->tableSpace;
 	b.search_path = rights_search_path();
 	b.role = GetUserNameFromId(GetUserId(), false);
 	namesake = find_namesake(&b);
@@ -1550,6 +1565,9 @@ static void build_here(const Build *b)
 	MemoryContextSwitchTo(b->context);
 	if (b->settings != NULL)
 		use_settings(b->settings);
+	/* As without CONCURRENTLY, the session chooses the tablespace for its own node only. */
+	if (b->is_foreign)
+		SetConfigOption("default_tablespace", NULL, PGC_SUSET, PGC_S_SESSION);
 	if (is_rebuild(b))
 		rebuild_index(b);
 	else
@@ -1580,7 +1598,8 @@ static void take_next(void *arg)
 		" WHERE node_id = $1 AND state IN ('waiting', 'building', 'unwanted') ORDER BY state = "
 		"'unwanted', schema, name LIMIT 1)"
 		" RETURNING schema, name, table_name, command, search_path, state, message,"
-		" (SELECT s.command" OF_SETTINGS_ROW "), (SELECT s.message" OF_SETTINGS_ROW ")",
+		" (SELECT s.command" OF_SETTINGS_ROW "), (SELECT s.message" OF_SETTINGS_ROW "),"
+		" session NOT LIKE node_id || '.%'",
 		ARGUMENTS(ARGUMENT_INT4(nodedb_shared->self)));
 	if (SPI_processed == 0)
 		return;
@@ -1593,6 +1612,7 @@ static void take_next(void *arg)
 	b->role = column(b, 7);
 	b->settings = column(b, 8);
 	b->session = column(b, 9);
+	b->is_foreign = strcmp(column(b, 10), "t") == 0;
 }
 
 static void note_end(void *arg)

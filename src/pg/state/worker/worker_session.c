@@ -12,10 +12,13 @@
 #include "worker_settings.h"
 
 #include "catalog/pg_authid.h"
+#include "commands/tablespace.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
+#include "utils/varlena.h"
 
 #define ANY_SUPERUSER "+"
 #define ANY_USER "-"
@@ -135,6 +138,28 @@ static Oid get_role(const char **at)
 	return OidIsValid(role) && !superuser_arg(role) ? role : ROLE_PG_STAT_SCAN_TABLES;
 }
 
+/* The check of temp_tablespaces raises an error, whatever level the caller asks for. */
+static bool may_use_tablespaces(const char *list)
+{
+	List *names;
+	ListCell *cell;
+
+	if (!SplitIdentifierString(pstrdup(list), ',', &names))
+		return false;
+	foreach (cell, names)
+	{
+		const char *name = lfirst(cell);
+		Oid space = name[0] != '\0' ? get_tablespace_oid(name, true) : MyDatabaseTableSpace;
+
+		if (!OidIsValid(space) ||
+			(space != MyDatabaseTableSpace &&
+			 !DatumGetBool(DirectFunctionCall2(has_tablespace_privilege_id, ObjectIdGetDatum(space),
+											   CStringGetTextDatum("CREATE")))))
+			return false;
+	}
+	return true;
+}
+
 /* A value that is invalid on this node, such as a missing tablespace, leaves the node's own. */
 static void apply_settings(const char *at, GucAction action)
 {
@@ -147,7 +172,8 @@ static void apply_settings(const char *at, GucAction action)
 
 		/* A branch applies the settings for each request, and most of them change nothing. */
 		if (worker_settings_is_fixed(name) ||
-			(action == GUC_ACTION_SAVE && own != NULL && strcmp(own, value) == 0))
+			(action == GUC_ACTION_SAVE && own != NULL && strcmp(own, value) == 0) ||
+			(strcmp(name, "temp_tablespaces") == 0 && !may_use_tablespaces(value)))
 			continue;
 		(void) set_config_option_ext(name, value, PGC_USERSET, PGC_S_SESSION, setter, action, true,
 									 DEBUG1, false);
