@@ -66,7 +66,9 @@ SOURCES = {
         Source("work_mem", "{x} || current_setting('work_mem')", "SET work_mem = '77MB'"),
         Source("application_name", "{x} || current_setting('application_name')",
                "SET application_name = migration"),
-        Source("search_path", "{x} || current_schemas(false)::text"),
+        # Since PostgreSQL 17, a refresh has the temporary schema, whose number varies, in its path.
+        Source("search_path",
+               "{x} || regexp_replace(current_schemas(false)::text, 'pg_temp_[0-9]+', 'pg_temp')"),
         Source("extension", "{x} || ('word' OPERATOR(public.%) 'world')::text",
                "SET pg_trgm.similarity_threshold = 0.9"),
     ],
