@@ -71,6 +71,8 @@ LISTINGS = (
     f" WHERE relnamespace = {HERE} AND relkind = 'r'",
     "SELECT relname, amname FROM pg_class JOIN pg_am a ON a.oid = relam"
     f" WHERE relnamespace = {HERE} AND relkind = 'i'",
+    "SELECT relname FROM pg_class c LEFT JOIN pg_description ON objoid = oid"
+    f" AND classoid = c.tableoid WHERE relnamespace = {HERE} AND relkind IN ('r', 'p')",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
     f"SELECT conname FROM pg_constraint WHERE connamespace = {HERE}",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
@@ -405,6 +407,94 @@ def set_tablespace_waits_for_writers_without_a_deadlock(c):
             poll("its wait", lambda: c.execute(2, waiting))
             p.sharded.execute(f"UPDATE firm SET name = name WHERE t = {second}; COMMIT")
             move.result()
+
+
+@test
+def a_definition_can_qualify_its_columns(c):
+    with schema(c, "qualified", "CREATE TABLE item (t int PRIMARY KEY, n int);"
+                " INSERT INTO item SELECT g, g FROM generate_series(1, 9) g") as p:
+        p.shard("item")
+        p.run("CREATE FUNCTION is_fine(item) RETURNS bool IMMUTABLE RETURN true")
+        for sql in ("CREATE INDEX ON item (is_fine(item))",
+                    "CREATE INDEX CONCURRENTLY ON item (n) WHERE is_fine(item.*)",
+                    "ALTER TABLE item ADD CHECK (is_fine(item))"):
+            fails("0A000", p.sharded.execute, sql)
+        p.run(*("ALTER TABLE item " + change for change in (
+            'ADD CHECK ("item"."n" > 0)', 'ADD "order" int CHECK (qualified.item.order > 0)',
+            "ADD CONSTRAINT late CHECK (item.n < 99) NOT VALID", "VALIDATE CONSTRAINT late",
+            "ALTER n TYPE bigint USING item.n + 1", "ADD EXCLUDE (t WITH =) WHERE (item.n > 0)",
+            "ADD twice int GENERATED ALWAYS AS (item.n * 2) STORED",
+            "ADD item int CHECK (item > 0)", "ADD CHECK (item.item < 9 AND item <> 5)")))
+        p.run("CREATE INDEX CONCURRENTLY ON item ((item.n + 1)) WHERE item.n > 0", "TABLE item",
+              "SELECT pg_get_constraintdef(oid) FROM pg_constraint"
+              " WHERE conrelid = 'item'::regclass", LISTINGS[1])
+        p.fail("23514", *(f"UPDATE item SET n = 0 WHERE t = {t}" for t in TENANTS))
+        p.fail("42P01", "ALTER TABLE item ADD CHECK (other.n > 0)")
+
+
+@test
+def an_index_can_name_the_default_tablespace(c):
+    with schema(c, "spaced", "CREATE TABLE item (t int, n int)") as p:
+        p.shard("item")
+        p.run("CREATE INDEX ON item (n) TABLESPACE pg_default",
+              "CREATE UNIQUE INDEX ON item (n) TABLESPACE pg_default",
+              "CREATE INDEX CONCURRENTLY ON item (n) TABLESPACE pg_default",
+              "ALTER TABLE item ADD PRIMARY KEY (t) USING INDEX TABLESPACE pg_default",
+              "ALTER TABLE item ADD m int UNIQUE USING INDEX TABLESPACE pg_default",
+              "SET default_tablespace = pg_default", "CREATE INDEX ON item (m)",
+              "CREATE UNIQUE INDEX CONCURRENTLY ON item (m)", "ALTER TABLE item ADD UNIQUE (t, n)",
+              "ALTER TABLE item ALTER n TYPE bigint", LISTINGS[1])
+
+
+@test
+def a_tablespace_need_not_exist_on_other_nodes(c):
+    with schema(c, "lone", "CREATE TABLE item (t int, n int); CREATE TABLE flat (n int)") as p:
+        p.shard("item")
+        p.sharded.execute("SET allow_in_place_tablespaces = on")
+        p.sharded.execute("CREATE TABLESPACE lone LOCATION ''")
+        p.run("SET temp_tablespaces = lone",
+              "INSERT INTO item SELECT g, g FROM generate_series(1, 9) g", "TABLE item",
+              *(f"CREATE {unique} INDEX CONCURRENTLY ON {table} (n) TABLESPACE lone"
+                for unique in ("", "UNIQUE") for table in ("item", "flat")),
+              "SELECT indexname, tablespace FROM pg_indexes WHERE schemaname = 'lone'")
+        equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [])
+        p.run("DROP TABLE item, flat", "RESET temp_tablespaces")
+        p.sharded.execute("DROP TABLESPACE lone")
+
+
+@test
+def a_distribution_column_must_be_hashable_throughout(c):
+    with schema(c, "hashed", "CREATE TYPE pair AS (a int, b point); CREATE TABLE one (t json[]);"
+                " CREATE TABLE two (t pair)") as p:
+        for table in "one", "two":
+            fails("0A000", p.shard, table)
+
+
+@test
+def a_listing_without_system_schemas_omits_nodedb(c):
+    def shows_nodedb(sql, *parameters):
+        schemas = c.execute(2, sql, *parameters)
+        assert ("pg_catalog",) in schemas, sql
+        return ("nodedb",) in schemas
+
+    for listing in ("SELECT table_schema FROM information_schema.tables",
+                    "SELECT schemaname FROM pg_tables", "SELECT nspname FROM pg_namespace"):
+        assert shows_nodedb(listing)
+        for condition in ("{} <> 'information_schema'", "{} NOT IN ('x', 'information_schema')",
+                          "NOT {} IN ('information_schema', 'x')",
+                          "{}::text NOT LIKE 'information_schema'"):
+            sql = listing + " WHERE " + condition.format(listing.split()[1])
+            assert not shows_nodedb(sql), sql
+    sql = "SELECT schemaname FROM pg_stat_all_tables WHERE schemaname <> 'information_schema'"
+    assert shows_nodedb(sql + " AND schemaname IN ('nodedb', 'pg_catalog')")
+    assert shows_nodedb(sql + " AND schemaname IN ($1, 'pg_catalog')", "nodedb")
+    assert shows_nodedb(sql + " AND n_dead_tup >= 0")
+    assert shows_nodedb("SET LOCAL search_path = nodedb;" + sql)
+    assert shows_nodedb("SET LOCAL nodedb.show_shards = on;" + sql)
+    c.execute(2, "CREATE TABLE noted AS SELECT nspname FROM pg_namespace")
+    assert shows_nodedb("SELECT nspname FROM noted JOIN pg_namespace USING (nspname)"
+                        " WHERE nspname <> 'information_schema'")
+    c.execute(2, "DROP TABLE noted")
 
 
 @test

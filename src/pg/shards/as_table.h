@@ -13,6 +13,18 @@
 
 /* Hide the shards from a query on pg_class or pg_constraint, if it is a listing. */
 extern void listing_hide_shards(Query *query);
+/* Whether nothing may be hidden from this query. */
+extern bool listing_needs_real_catalogs(Query *query);
+
+/* ---- own_schema.c ---- */
+
+/* Hide the schema nodedb from a query on pg_namespace, if it excludes the system schemas. */
+extern void own_schema_hide(Query *query);
+
+/* ---- definitions.c ---- */
+
+/* Adapts ALTER TABLE and CREATE INDEX, and ignores other commands. */
+extern void shard_definitions_adapt(UtilityCall *call);
 
 /* ---- system_columns.c ---- */
 

@@ -118,7 +118,7 @@ static bool is_about_storage(const Var *var, const Survey *survey)
 	Oid catalog = catalog_of(var, survey);
 
 	if (var->varattno == TableOidAttributeNumber)
-		return true;
+		return !IsCatalogRelationOid(catalog);
 	if (catalog != RelationRelationId)
 		return catalog == AccessMethodRelationId && survey->is_in_filter;
 	if (var->varattno == Anum_pg_class_relam)
@@ -383,6 +383,12 @@ static bool database_has_shards(void)
 		found = shard_tree_is_sharded(((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid);
 	catalog_scan_end(scan);
 	return found;
+}
+
+bool listing_needs_real_catalogs(Query *query)
+{
+	return rights_are_nodedbs() || !shard_tree_is_supported() || session_sees_shards() ||
+		   needs_real_catalogs((Node *) query, &(Survey){&(Findings){0}});
 }
 
 void listing_hide_shards(Query *query)

@@ -97,6 +97,7 @@
 #include "utils/partcache.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
+#include "utils/typcache.h"
 #include "utils/varlena.h"
 
 #define SHARDS_MAX 1024
@@ -204,7 +205,9 @@ check_column(const Sharding *p, const Dimension *d)
 		refuse(p->relid, psprintf("Column \"%s\" is a generated column.", NameStr(att.attname)), NULL);
 	if (d->tiled)
 		return;
-	if (!OidIsValid(GetDefaultOpClass(att.atttypid, HASH_AM_OID)))
+	/* Release 0.6 has logged commands for types such as json[], whose elements have no hash function. */
+	if (!OidIsValid(GetDefaultOpClass(att.atttypid, HASH_AM_OID)) ||
+		(!apply_active && !OidIsValid(lookup_type_cache(getBaseType(att.atttypid), TYPECACHE_HASH_EXTENDED_PROC)->hash_extended_proc)))
 		refuse(p->relid, psprintf("Type %s of column \"%s\" has no hash function.", format_type_be(att.atttypid), NameStr(att.attname)), NULL);
 	if (value_holds_oids(getBaseType(att.atttypid)) && !OidIsValid(enum_key_class(att.atttypid)))
 		refuse(p->relid, psprintf("The hash of type %s, used by column \"%s\", differs from node to node.", format_type_be(att.atttypid), NameStr(att.attname)),

@@ -19,6 +19,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_seclabel.h"
 #include "commands/copy.h"
@@ -47,7 +48,13 @@ void shard_statements_check_sample(const RangeTblEntry *table)
 						errhint("Use TABLESAMPLE SYSTEM, or ORDER BY random() with LIMIT.")));
 }
 
-static bool adapt_tables(Node *node, bool *reads_catalog)
+typedef struct CatalogReads
+{
+	bool relations;
+	bool schemas;
+} CatalogReads;
+
+static bool adapt_tables(Node *node, CatalogReads *reads)
 {
 	Query *query = (Query *) node;
 	ListCell *cell;
@@ -55,7 +62,7 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 	if (node == NULL)
 		return false;
 	if (!IsA(node, Query))
-		return expression_tree_walker(node, adapt_tables, reads_catalog);
+		return expression_tree_walker(node, adapt_tables, reads);
 	foreach (cell, query->rtable)
 	{
 		RangeTblEntry *table = lfirst(cell);
@@ -66,28 +73,32 @@ static bool adapt_tables(Node *node, bool *reads_catalog)
 			query->commandType != CMD_DELETE)
 			shard_constraints_require_complete(table->relid);
 		if (table->rtekind == RTE_SUBQUERY)
-			(void) adapt_tables((Node *) table->subquery, reads_catalog);
+			(void) adapt_tables((Node *) table->subquery, reads);
 		else if (table->relid == RelationRelationId || table->relid == ConstraintRelationId ||
 				 table->relid == SecLabelRelationId)
-			*reads_catalog = true;
+			reads->relations = true;
+		else if (table->relid == NamespaceRelationId)
+			reads->schemas = true;
 		else if (table->relkind == RELKIND_PARTITIONED_TABLE && !table->inh && !is_insert_target)
 			table->inh = shard_tree_is_sharded(table->relid);
 		else if (table->relkind == RELKIND_RELATION && table->securityQuals != NIL)
 			shard_privileges_check_policies(table->relid);
 	}
 	if (query->hasSubLinks || query->cteList != NIL)
-		(void) query_tree_walker(query, adapt_tables, reads_catalog, QTW_IGNORE_RT_SUBQUERIES);
+		(void) query_tree_walker(query, adapt_tables, reads, QTW_IGNORE_RT_SUBQUERIES);
 	return false;
 }
 
 PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 {
-	bool reads_catalog = false;
+	CatalogReads reads = {0};
 
 	if (query->commandType == CMD_INSERT)
 		named_shards_refuse_namesake(rt_fetch(query->resultRelation, query->rtable)->relid);
-	(void) adapt_tables((Node *) query, &reads_catalog);
-	if (reads_catalog)
+	(void) adapt_tables((Node *) query, &reads);
+	if (reads.schemas)
+		own_schema_hide(query);
+	if (reads.relations)
 		listing_hide_shards(query);
 	return planner_next(query, call);
 }
@@ -404,6 +415,7 @@ void shard_statements_utility(UtilityCall *call)
 														   : ((CreateTrigStmt *) stmt)->relation,
 								 NoLock, true);
 	}
+	shard_definitions_adapt(call);
 	utility_next(call);
 	if (OidIsValid(altered))
 		shard_system_columns_check_altered(altered);
