@@ -98,7 +98,9 @@ class Player:
         self.c.expect_log(r"schema change failed on node .*: function \d+ returned NULL")
         self.resources.callback(self.c.down)
         self.c.up()
-        self.plain = self.resources.enter_context(plain.server(self.c, CONF + ["autovacuum = off"]))
+        # With autovacuum off, CREATE INDEX would not update the statistics on PostgreSQL 18.
+        self.plain = self.resources.enter_context(
+            plain.server(self.c, CONF + ["autovacuum_naptime = 1d"]))
         self.sessions, self.in_use, self.log_offsets = {}, set(), collections.Counter()
         available = self.c.execute(1, "SELECT name FROM pg_available_extensions")
         self.extensions = [name for name in grammar.EXTENSION_INDEX_METHODS if (name,) in available]
