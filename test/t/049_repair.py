@@ -310,6 +310,25 @@ def index_entries_of_lost_rows_do_not_outlive_the_repair(c):
 
 
 @long_test
+def a_waiting_rebuild_keeps_no_other_table_in_service(c):
+    tables = "first", "second"
+    for table in tables:
+        c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int UNIQUE);"
+                     f" INSERT INTO {table} VALUES (1, 1)")
+    c.wait_caught_up()
+    with c.connect(ODD) as reader:
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT")
+        for count, table in enumerate(tables, 1):
+            behind_its_back(c, ODD, table, f"UPDATE {table} SET n = 2")
+            a_round(c)
+            poll(table, lambda: metric(c, ODD, "nodedb_tables_out_of_service") == count)
+            poll("the rebuild", lambda: "first_n_key is set aside" in c.log(ODD))
+    for table in tables:
+        wait_repaired(c, ODD, table)
+    c.execute(1, "DROP TABLE first, second")
+
+
+@long_test
 def a_row_that_its_index_has_lost_is_not_duplicated(c):
     c.execute(1, "CREATE TABLE lost (id int PRIMARY KEY); INSERT INTO lost VALUES (1)")
     c.wait_caught_up()

@@ -228,17 +228,33 @@ static bool settle_range(Repair *repair, const CompareRange *range)
 
 /* ---- one table ---- */
 
-/* The node would refuse writes to a table whose unique index is set aside, so this waits. */
+static void examine_suspects(List *repairs);
+
+/*
+ * The node would refuse writes to a table whose unique index is set aside, so this waits. That can
+ * take as long as the oldest snapshot, so new findings are examined meanwhile.
+ */
 static bool rebuild_indexes(Repair *repair)
 {
+	MemoryContext caller = CurrentMemoryContext;
+	MemoryContext round = AllocSetContextCreate(caller, "nodedb suspects", ALLOCSET_DEFAULT_SIZES);
 	LocalWork work = {.repair = repair, .is_rebuilding = true};
 
-	while (work.is_rebuilding && repair->error == NULL)
+	for (;;)
 	{
+		List *suspects;
+
+		MemoryContextSwitchTo(round);
+		MemoryContextReset(round);
 		repair->indexes_set_aside |= run_locally(advance_rebuilds, &work);
-		if (work.is_rebuilding)
-			background_sleep(POLL_MS);
+		if (repair__list(&suspects))
+			examine_suspects(suspects);
+		if (!work.is_rebuilding || repair->error != NULL)
+			break;
+		background_sleep(POLL_MS);
 	}
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(round);
 	return repair->error == NULL;
 }
 
