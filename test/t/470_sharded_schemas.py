@@ -73,6 +73,12 @@ LISTINGS = (
     f" WHERE relnamespace = {HERE} AND relkind = 'i'",
     "SELECT relname FROM pg_class c LEFT JOIN pg_description ON objoid = oid"
     f" AND classoid = c.tableoid WHERE relnamespace = {HERE} AND relkind IN ('r', 'p')",
+    "SELECT relname, relkind FROM pg_namespace n, pg_class WHERE relnamespace = n.oid"
+    " AND nspname LIKE current_schema() AND relname LIKE '%'",
+    "SELECT relname FROM pg_index JOIN pg_class ON oid = indexrelid"
+    f" WHERE relnamespace = ANY (ARRAY[{HERE}::oid])",
+    "SELECT typname FROM pg_type FULL JOIN pg_class c ON c.oid = typrelid"
+    f" WHERE typtype = 'c' AND typnamespace = {HERE} AND (c.oid IS NULL OR relkind <> 'S')",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
     f"SELECT conname FROM pg_constraint WHERE connamespace = {HERE}",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
@@ -169,6 +175,10 @@ def listings_show_tables_instead_of_shards(c):
                     "pg_class WHERE relkind = 'p' AND oid = 'firm'::regclass",
                     "pg_class JOIN pg_inherits ON inhrelid = oid"
                     " WHERE relkind = 'r' AND inhparent = 'firm'::regclass AND relname ~ '0'",
+                    f"pg_class WHERE relnamespace = {HERE} AND relname ~ '^firm.0$'",
+                    "firm_0, pg_locks JOIN pg_class ON oid = relation"
+                    f" WHERE relnamespace = {HERE} AND pid = pg_backend_pid() GROUP BY relname"
+                    " HAVING relname::text = 'firm_0'",
                     "pg_stat_user_tables WHERE relid = 'firm_0'::regclass",
                     "nodedb.shards WHERE shard_name = 'firm_0'::regclass"):
             equal(p.sharded.value("SELECT count(*) FROM " + sql), "1", sql)
@@ -430,6 +440,27 @@ def a_definition_can_qualify_its_columns(c):
               " WHERE conrelid = 'item'::regclass", LISTINGS[1])
         p.fail("23514", *(f"UPDATE item SET n = 0 WHERE t = {t}" for t in TENANTS))
         p.fail("42P01", "ALTER TABLE item ADD CHECK (other.n > 0)")
+
+
+@test
+def hidden_foreign_keys_take_no_generated_names(c):
+    keys = ("SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint"
+            " WHERE conrelid = 'item'::regclass")
+    with schema(c, "unnamed", "CREATE TABLE firm (t int PRIMARY KEY)") as p:
+        p.shard("firm")
+        for is_sharded in False, True:
+            p.run("CREATE TABLE item (t int, n int CONSTRAINT own REFERENCES firm)")
+            if is_sharded:
+                p.shard("item")
+            p.fail("42704", "ALTER TABLE item VALIDATE CONSTRAINT item_n_fkey")
+            for change in ("DROP CONSTRAINT IF EXISTS item_n_fkey",
+                           "ADD FOREIGN KEY (n) REFERENCES firm",
+                           "ADD FOREIGN KEY (n) REFERENCES firm ON DELETE CASCADE NOT VALID",
+                           "VALIDATE CONSTRAINT item_n_fkey1", "RENAME n TO former",
+                           "ADD n int REFERENCES firm", "DROP CONSTRAINT item_n_fkey2"):
+                p.run("ALTER TABLE item " + change, keys)
+            same_schema(c)
+            p.run("DROP TABLE item")
 
 
 @test

@@ -10,6 +10,7 @@
  */
 #include "sharded.h"
 
+#include "hidden_keys.h"
 #include "validate.h"
 
 #include "state/member/databases.h"
@@ -151,6 +152,7 @@ List *not_valid_begin(Node *stmt)
 
 	if (!OidIsValid(relid))
 		return NIL;
+	hidden_keys_free_names(stmt);
 	foreach (cell, find_added_keys(stmt))
 	{
 		Constraint *key = lfirst(cell);

@@ -91,8 +91,6 @@ extern UtilityHook shard_commands_utility;
 extern void shard_commands_run(const UtilityCall *call, Node *stmt);
 extern void shard_commands_alter(const UtilityCall *call, Oid relid, const AlterTableCmd *cmd);
 extern RangeVar *shard_commands_name(Oid relid);
-/* Rename a hidden constraint of the table that has this name, which may be NULL. */
-extern void shard_commands_free_name(const RangeVar *table, const char *name);
 
 /* ---- constraints.c: the caller has locked the table and its shards ---- */
 

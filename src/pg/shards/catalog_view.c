@@ -233,6 +233,8 @@ static Expr *make_filter(const Change *change, Oid catalog, int table)
 		return ask_about(change, table, Anum_pg_inherits_inhrelid, ASK_IS_VISIBLE);
 	if (catalog == PartitionedRelationId)
 		return ask_about(change, table, Anum_pg_partitioned_table_partrelid, ASK_IS_UNMERGED);
+	if (catalog == TypeRelationId && change->view != VIEW_OF_DUMP)
+		return ask_about(change, table, Anum_pg_type_typrelid, ASK_IS_VISIBLE);
 	if (catalog != RelationRelationId)
 		return NULL;
 	return make_orclause(list_make2(

@@ -10,9 +10,9 @@
 
 #include "arrays/enum_key.h"
 #include "catalog_view.h"
+#include "ddl/hidden_keys.h"
 #include "shard_tree.h"
 #include "shards.h"
-#include "state/member/conversion.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -135,25 +135,6 @@ static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
 	return true;
 }
 
-/* A foreign key has a hidden part for each shard that it references, with a name like item_fkey1. */
-void shard_commands_free_name(const RangeVar *table, const char *name)
-{
-	Oid relid = name != NULL ? RangeVarGetRelid(table, NoLock, true) : InvalidOid;
-	Oid holder = OidIsValid(relid) ? get_relation_constraint_oid(relid, name, true) : InvalidOid;
-	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(holder));
-	const FormData_pg_constraint *part = row != NULL ? (Form_pg_constraint) GETSTRUCT(row) : NULL;
-
-	if (part == NULL || !get_rel_relispartition(part->confrelid) ||
-		!OidIsValid(part->conparentid) || XactReadOnly ||
-		!(conversion_is_running() || is_sharded(shard_tree_parent(part->confrelid))))
-		return;
-	(void) RangeVarGetRelidExtended(table, ShareRowExclusiveLock, 0, RangeVarCallbackOwnsRelation,
-									NULL);
-	RenameConstraintById(holder,
-						 ChooseConstraintName(name, NULL, "shard", part->connamespace, NIL));
-	CommandCounterIncrement();
-}
-
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
@@ -167,8 +148,6 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
-		if (cmd->subtype == AT_AddConstraint)
-			shard_commands_free_name(stmt->relation, ((Constraint *) cmd->def)->conname);
 		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(stmt->relation->inh &&
@@ -341,6 +320,7 @@ void shard_commands_utility(UtilityCall *call)
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 
+	hidden_keys_free_names(stmt);
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
 		is_done = attach_index((AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterTableStmt))
@@ -352,8 +332,6 @@ void shard_commands_utility(UtilityCall *call)
 		is_done = place_partition(call, (SecLabelStmt *) stmt);
 	else if (IsA(stmt, AlterEnumStmt))
 		enum_key_check_command((AlterEnumStmt *) stmt);
-	else if (IsA(stmt, RenameStmt) && ((RenameStmt *) stmt)->renameType == OBJECT_TABCONSTRAINT)
-		shard_commands_free_name(((RenameStmt *) stmt)->relation, ((RenameStmt *) stmt)->newname);
 	if (!is_done)
 		utility_next(call);
 	if (is_grant)

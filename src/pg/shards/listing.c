@@ -2,8 +2,8 @@
  * listing.c: chooses the view of the catalogs that a query gets (catalog_view.h).
  *
  * A *listing* is a query with a condition on pg_class.relkind, pg_constraint.connamespace or
- * pg_trigger.tgisinternal, as in pg_tables and information_schema. It sees plain tables. Scripts
- * also look for shards, so:
+ * pg_trigger.tgisinternal, as in pg_tables and information_schema, or one that asks for all relations
+ * of some schemas. It sees plain tables. Scripts also look for shards, so:
  *
  * 1. nodedb itself, and queries that are about storage or name a shard, see the real catalogs.
  *    The columns of a view or a subquery count only if the query uses them.
@@ -25,6 +25,7 @@
 #include "catalog/pg_am.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_trigger.h"
@@ -36,6 +37,7 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/lsyscache.h"
 
@@ -44,6 +46,8 @@
 typedef struct Findings
 {
 	bool is_listing;
+	bool picks_schemas;
+	bool picks_relations; /* by their names, OIDs or locks */
 	bool reads_constraints;
 	bool tests_constraint_parent;
 	Bitmapset *letters;	  /* its constants of type "char" */
@@ -89,6 +93,29 @@ static void note_column(const Var *var, const Survey *survey)
 	survey->found->reads_constraints = true;
 	survey->found->is_listing |= tested == Anum_pg_constraint_connamespace;
 	survey->found->tests_constraint_parent |= tested == Anum_pg_constraint_conparentid;
+}
+
+static bool is_wildcard(const Node *value)
+{
+	return IsA(value, Const) && exprType(value) == TEXTOID && !((Const *) value)->constisnull &&
+		   strcmp(TextDatumGetCString(((Const *) value)->constvalue), "%") == 0;
+}
+
+/* A comparison of two columns is a join, which picks nothing. */
+static void note_comparison(const List *operands, const Survey *survey)
+{
+	const Var *column = (Var *) strip_implicit_coercions(linitial(operands));
+	Node *value = strip_implicit_coercions(llast(operands));
+	Oid catalog;
+
+	if (!survey->is_in_condition || !IsA(column, Var) || IsA(value, Var))
+		return;
+	catalog = catalog_of(column, survey);
+	if (catalog == NamespaceRelationId ||
+		(catalog == RelationRelationId && column->varattno == Anum_pg_class_relnamespace))
+		survey->found->picks_schemas = true;
+	else if (catalog == RelationRelationId && !is_wildcard(value))
+		survey->found->picks_relations = true;
 }
 
 static bool is_storage_column(AttrNumber number)
@@ -288,6 +315,12 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
 				bms_add_member(survey->found->letters, DatumGetUInt8(((Const *) node)->constvalue));
 		return names_shard((Const *) node);
 	}
+	if (IsA(node, OpExpr))
+		note_comparison(((OpExpr *) node)->args, survey);
+	if (IsA(node, ScalarArrayOpExpr))
+		note_comparison(((ScalarArrayOpExpr *) node)->args, survey);
+	if (IsA(node, FuncExpr) && ((FuncExpr *) node)->funcid == F_PG_LOCK_STATUS)
+		survey->found->picks_relations = true;
 	if (IsA(node, FuncExpr) && is_storage_function(((FuncExpr *) node)->funcid))
 		return true;
 	return expression_tree_walker(node, needs_real_catalogs, survey);
@@ -408,7 +441,7 @@ void listing_hide_shards(Query *query)
 		return;
 	wants_partitions =
 		requires_partitions((Node *) query, NULL) || names_only_partitioned_kinds(&found);
-	if (found.is_listing)
+	if (found.is_listing || (found.picks_schemas && !found.picks_relations))
 		catalog_view_apply(query, wants_partitions ? VIEW_OF_PARTITIONS : VIEW_OF_TABLES);
 	else if (found.reads_constraints && !found.tests_constraint_parent && !wants_partitions)
 		catalog_view_apply(query, VIEW_OF_CONSTRAINTS);

@@ -6,6 +6,7 @@
 #include "upgrade.h"
 
 #include "as_table.h"
+#include "ddl/hidden_keys.h"
 #include "ddl/sharded.h"
 #include "util/hash_partitions.h"
 
@@ -37,12 +38,9 @@ void shard_upgrade_utility(UtilityCall *call)
 		utility_next(call);
 	else if (!restore_exclusion(call, (AlterTableStmt *) stmt))
 	{
-		const AlterTableCmd *cmd = linitial(((AlterTableStmt *) stmt)->cmds);
 		List *invalid_keys = not_valid_begin(stmt);
 
-		if (cmd->subtype == AT_AddConstraint)
-			shard_commands_free_name(((AlterTableStmt *) stmt)->relation,
-									 ((Constraint *) cmd->def)->conname);
+		hidden_keys_free_names(stmt);
 		utility_next(call);
 		not_valid_finish(stmt, invalid_keys);
 	}

@@ -1,0 +1,14 @@
+/*
+ * hidden_keys.h: keeps the hidden parts of foreign keys from taking the application's names.
+ */
+#ifndef NODEDB_DDL_HIDDEN_KEYS_H
+#define NODEDB_DDL_HIDDEN_KEYS_H
+
+#include "compat.h"
+
+#include "nodes/nodes.h"
+
+/* Renames the hidden constraints whose names this command uses or may generate. */
+extern void hidden_keys_free_names(const Node *stmt);
+
+#endif
