@@ -567,6 +567,18 @@ def a_function_keeps_the_origins_current_setting(c):
 
 
 @test
+def a_setting_may_name_an_object_that_is_gone(c):
+    create = "CREATE TEXT SEARCH CONFIGURATION %s (COPY = simple)"
+    migrate(c, create % "words", "SET default_text_search_config = words",
+            "ALTER TEXT SEARCH CONFIGURATION words RENAME TO old_words", create % "words",
+            "DROP TEXT SEARCH CONFIGURATION words, old_words", "CREATE TABLE later (v text)",
+            "CREATE INDEX CONCURRENTLY ON later (lower(v))",
+            "CREATE ACCESS METHOD pile TYPE TABLE HANDLER heap_tableam_handler",
+            "SET default_table_access_method = pile", "DROP ACCESS METHOD pile", "DROP TABLE later")
+    everywhere(c, "SELECT to_regclass('later')", None)
+
+
+@test
 def indexes_are_chosen_in_the_origins_order(c):
     make(c, "CREATE TABLE member (email text, active bool)",
          "CREATE UNIQUE INDEX one ON member (email)", "CREATE UNIQUE INDEX two ON member (email)",

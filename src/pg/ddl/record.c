@@ -21,7 +21,9 @@
 #include "util/setting_lookup.h"
 
 #include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
+#include "commands/defrem.h"
 #include "core/wire/wire.h"
 #include "fmgr.h"
 #include "miscadmin.h"
@@ -31,7 +33,9 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
+#include "utils/varlena.h"
 
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
@@ -62,6 +66,18 @@ ddl_record_limits(void)
 	return pairs;
 }
 
+/* A session keeps a setting whose object has been dropped or renamed, but another node could not set it. */
+static bool
+names_missing_object(const char *setting, const char *value)
+{
+	List	   *names;
+
+	if (strcmp(setting, "default_table_access_method") == 0)
+		return !OidIsValid(get_am_oid(value, true));
+	return strcmp(setting, "default_text_search_config") == 0 && SplitIdentifierString(pstrdup(value), '.', &names) && list_length(names) == 2 &&
+		!SearchSysCacheExists2(TSCONFIGNAMENSP, CStringGetDatum(lsecond(names)), ObjectIdGetDatum(get_namespace_oid(linitial(names), true)));
+}
+
 List *
 ddl_record_settings(void)
 {
@@ -74,7 +90,7 @@ ddl_record_settings(void)
 	{
 		const char *current = GetConfigOption(settings[i], true, false);
 
-		if (current != NULL)
+		if (current != NULL && !names_missing_object(settings[i], current))
 			pairs = lappend(lappend(pairs, pstrdup(settings[i])), pstrdup(current));
 	}
 	return list_concat(pairs, ddl_record_limits());
