@@ -19,6 +19,7 @@
 #include "scale/keys/keys.h"
 #include "scale/remote/write_queue.h"
 #include "scale/tenant/tenant.h"
+#include "ddl/hidden_keys.h"
 #include "shards/as_table.h"
 #include "shards/partitioned.h"
 #include "shards/upgrade.h"
@@ -239,6 +240,7 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 	sequence_object_access,			 /* notes changed and dropped sequences */
 	ddl_touched_object_access,		 /* records and locks the objects that a command touches */
 	index_outdated_object_access,	 /* marks the indexes of a changed function */
+	hidden_keys_object_access,		 /* renames the parts of a foreign key to a sharded table */
 	role_local_object_access,		 /* marks roles that are created on this node only */
 	named_objects_object_access,	 /* keeps values that name an object valid */
 	extension_queries_object_access, /* keeps the roles that a script asks for unchanged */

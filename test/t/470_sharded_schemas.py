@@ -78,7 +78,7 @@ LISTINGS = (
     "SELECT relname FROM pg_index JOIN pg_class ON oid = indexrelid"
     f" WHERE relnamespace = ANY (ARRAY[{HERE}::oid])",
     "SELECT typname FROM pg_type FULL JOIN pg_class c ON c.oid = typrelid"
-    f" WHERE typtype = 'c' AND typnamespace = {HERE} AND (c.oid IS NULL OR relkind <> 'S')",
+    f" WHERE typnamespace = {HERE} AND (c.oid IS NULL OR relkind <> 'S')",
     "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass",
     f"SELECT conname FROM pg_constraint WHERE connamespace = {HERE}",
     "SELECT conname, conrelid::regclass, confrelid::regclass FROM pg_constraint"
@@ -457,10 +457,16 @@ def hidden_foreign_keys_take_no_generated_names(c):
                            "ADD FOREIGN KEY (n) REFERENCES firm",
                            "ADD FOREIGN KEY (n) REFERENCES firm ON DELETE CASCADE NOT VALID",
                            "VALIDATE CONSTRAINT item_n_fkey1", "RENAME n TO former",
+                           "ALTER former TYPE bigint", "ADD m int REFERENCES firm REFERENCES firm",
                            "ADD n int REFERENCES firm", "DROP CONSTRAINT item_n_fkey2"):
                 p.run("ALTER TABLE item " + change, keys)
             same_schema(c)
             p.run("DROP TABLE item")
+        p.run("CREATE TABLE late (t int PRIMARY KEY)",
+              "CREATE TABLE item (n int REFERENCES late, m int REFERENCES late)")
+        p.shard("late")
+        p.fail("42704", "ALTER TABLE item VALIDATE CONSTRAINT item_m_fkey1")
+        p.run("ALTER TABLE item RENAME TO old", "CREATE TABLE item (n int REFERENCES late)", keys)
 
 
 @test

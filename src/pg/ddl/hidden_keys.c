@@ -2,22 +2,29 @@
  * hidden_keys.c: keeps the hidden parts of foreign keys from taking the application's names
  * (hidden_keys.h).
  *
- * A foreign key has a part for each shard that it references, with a name like item_fkey1. A part is
- * renamed only when its name is needed, which also covers the tables of release 0.6.
+ * A foreign key has a part for each shard that it references, with a name like item_fkey1. The parts
+ * of a new key are renamed at once, because ALTER COLUMN TYPE recreates keys in an order that differs
+ * between nodes. Those that sharding or release 0.6 has created are renamed when a name is needed.
  *
  * Invariant: this runs inside the replicated command, so all nodes rename the same parts.
  */
 #include "hidden_keys.h"
 
+#include "placement.h"
 #include "shard_tree.h"
 #include "state/member/conversion.h"
 #include "util/catalog_scan.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_constraint.h"
+#include "commands/seclabel.h"
 #include "commands/tablecmds.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 static void free_name(const RangeVar *table, const char *name)
@@ -90,6 +97,57 @@ void hidden_keys_free_names(const Node *stmt)
 		free_name(rename->relation, rename->subname);
 		free_name(rename->relation, rename->newname);
 	}
+	if (IsA(stmt, RenameStmt) && rename->renameType == OBJECT_TABLE)
+		free_generated_names(rename->relation);
 	foreach (cell, IsA(stmt, AlterTableStmt) ? ((const AlterTableStmt *) stmt)->cmds : NIL)
 		free_names_of_subcommand(((const AlterTableStmt *) stmt)->relation, lfirst(cell));
+}
+
+/* The caches do not show the row yet. */
+static FormData_pg_constraint read_new_constraint(Oid constraint)
+{
+	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
+	FormData_pg_constraint form = {0};
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple row;
+
+	ScanKeyInit(&key, Anum_pg_constraint_oid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(constraint));
+	scan = systable_beginscan(catalog, ConstraintOidIndexId, true, SnapshotSelf, 1, &key);
+	if ((row = systable_getnext(scan)) != NULL)
+		memcpy(&form, GETSTRUCT(row), offsetof(FormData_pg_constraint, confupdtype));
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+	return form;
+}
+
+/* A table counts as sharded as soon as its last shard exists, which gets its label later. */
+static bool is_being_created(Oid shard)
+{
+	Relation rel = table_open(shard, AccessShareLock);
+	bool is_new = rel->rd_createSubid != InvalidSubTransactionId;
+
+	table_close(rel, AccessShareLock);
+	return is_new && GetSecurityLabel(&(ObjectAddress){RelationRelationId, shard},
+									  PLACEMENT_PROVIDER) == NULL;
+}
+
+void hidden_keys_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub_id,
+							   void *arg)
+{
+	FormData_pg_constraint part;
+
+	if (access != OAT_POST_CREATE || class_id != ConstraintRelationId)
+		return;
+	part = read_new_constraint(object);
+	if (!OidIsValid(part.conparentid) || !OidIsValid(part.confrelid) ||
+		!shard_tree_is_shard(part.confrelid) || !shard_tree_is_supported() ||
+		is_being_created(part.confrelid))
+		return;
+	CommandCounterIncrement();
+	RenameConstraintById(object, ChooseConstraintName(get_constraint_name(part.conparentid),
+													  get_rel_name(part.confrelid), "shard",
+													  part.connamespace, NIL));
+	CommandCounterIncrement();
 }

@@ -4,11 +4,10 @@
 #ifndef NODEDB_DDL_HIDDEN_KEYS_H
 #define NODEDB_DDL_HIDDEN_KEYS_H
 
-#include "compat.h"
-
-#include "nodes/nodes.h"
+#include "hooks.h"
 
 /* Renames the hidden constraints whose names this command uses or may generate. */
 extern void hidden_keys_free_names(const Node *stmt);
+extern ObjectAccessHook hidden_keys_object_access;
 
 #endif

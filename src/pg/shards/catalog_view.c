@@ -25,6 +25,7 @@
 /* The questions for nodedb.shard_view(). Any other number is an index into replaced_columns. */
 #define ASK_IS_VISIBLE (-1)
 #define ASK_IS_UNMERGED (-2)
+#define ASK_IS_VISIBLE_TYPE (-3) /* about a type instead of a relation */
 
 static const struct
 {
@@ -98,12 +99,20 @@ static Datum with_note(const char *label, const char *note)
 															  : label);
 }
 
+static Oid relation_of_type(Oid type)
+{
+	Oid element = get_element_type(type);
+
+	return get_typ_typrelid(OidIsValid(element) ? element : type);
+}
+
 /* shard_view(value, relation, question, view) returns the value, or what replaces it. */
 Datum nodedb_shard_view(PG_FUNCTION_ARGS)
 {
 	int question = PG_GETARG_INT32(2);
 	CatalogView view = PG_GETARG_INT32(3);
-	Oid relid = PG_ARGISNULL(1) ? InvalidOid : PG_GETARG_OID(1);
+	Oid object = PG_ARGISNULL(1) ? InvalidOid : PG_GETARG_OID(1);
+	Oid relid = question == ASK_IS_VISIBLE_TYPE ? relation_of_type(object) : object;
 	const ViewedRelation *viewed =
 		view == VIEW_OF_DUMP ? shard_dump_find(relid) : view_relation(fcinfo->flinfo, relid, view);
 
@@ -117,8 +126,8 @@ Datum nodedb_shard_view(PG_FUNCTION_ARGS)
 		AttrNumber column;
 
 		if (question < 0)
-			PG_RETURN_BOOL(question == ASK_IS_VISIBLE ? !viewed->is_hidden
-													  : viewed->first_shard == NULL);
+			PG_RETURN_BOOL(question != ASK_IS_UNMERGED ? !viewed->is_hidden
+													   : viewed->first_shard == NULL);
 		column = replaced_columns[question].number;
 		if (replaced_columns[question].catalog == RelationRelationId && viewed->first_shard != NULL)
 			return SysCacheGetAttr(RELOID, viewed->first_shard, column, &fcinfo->isnull);
@@ -234,7 +243,7 @@ static Expr *make_filter(const Change *change, Oid catalog, int table)
 	if (catalog == PartitionedRelationId)
 		return ask_about(change, table, Anum_pg_partitioned_table_partrelid, ASK_IS_UNMERGED);
 	if (catalog == TypeRelationId && change->view != VIEW_OF_DUMP)
-		return ask_about(change, table, Anum_pg_type_typrelid, ASK_IS_VISIBLE);
+		return ask_about(change, table, Anum_pg_type_oid, ASK_IS_VISIBLE_TYPE);
 	if (catalog != RelationRelationId)
 		return NULL;
 	return make_orclause(list_make2(
