@@ -579,6 +579,21 @@ def a_setting_may_name_an_object_that_is_gone(c):
 
 
 @test
+def rebuilt_foreign_keys_keep_their_order(c):
+    make(c, "CREATE TABLE owner (id int PRIMARY KEY); INSERT INTO owner VALUES (1);"
+         " CREATE TABLE pet (id int REFERENCES owner REFERENCES owner ON DELETE CASCADE);"
+         " INSERT INTO pet VALUES (1)")
+    for table, node in ("pet", 2), ("owner", 1):
+        c.execute(node, "SET nodedb.replicate_ddl = off; WITH moved AS (DELETE FROM pg_depend"
+                  f" WHERE classid = 'pg_constraint'::regclass AND refobjid = '{table}'::regclass"
+                  " RETURNING *) INSERT INTO pg_depend SELECT * FROM moved ORDER BY objid DESC")
+        migrate(c, f"ALTER TABLE {table} ALTER id TYPE bigint")
+        for each in c:
+            fails("23503", c.execute, each, "DELETE FROM owner")
+    make(c, "DROP TABLE pet, owner")
+
+
+@test
 def indexes_are_chosen_in_the_origins_order(c):
     make(c, "CREATE TABLE member (email text, active bool)",
          "CREATE UNIQUE INDEX one ON member (email)", "CREATE UNIQUE INDEX two ON member (email)",

@@ -3,8 +3,8 @@
  * (hidden_keys.h).
  *
  * A foreign key has a part for each shard that it references, with a name like item_fkey1. The parts
- * of a new key are renamed at once, because ALTER COLUMN TYPE recreates keys in an order that differs
- * between nodes. Those that sharding or release 0.6 has created are renamed when a name is needed.
+ * of a new key are renamed at once, because the same command may go on to create another key.
+ * Those that sharding or release 0.6 has created are renamed when a name is needed.
  *
  * Invariant: this runs inside the replicated command, so all nodes rename the same parts.
  */

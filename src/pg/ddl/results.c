@@ -13,6 +13,7 @@
  */
 #include "results.h"
 
+#include "constraint_order.h"
 #include "bounds.h"
 #include "folding.h"
 
@@ -423,8 +424,11 @@ void results_run(DdlCommand *c, Node *stmt, const List *results, void (*run)(voi
 
 	bounds_substitute(stmt, results);
 	if (IsA(stmt, AlterTableStmt))
+	{
+		constraint_order_prepare((AlterTableStmt *) stmt);
 		foreach (cell, results)
 			substitute_in_subcommands(&s, (AlterTableStmt *) stmt, lfirst(cell));
+	}
 	run_and_store(&s, c, run, arg);
 }
 
