@@ -594,6 +594,25 @@ def rebuilt_foreign_keys_keep_their_order(c):
 
 
 @test
+def a_partition_gets_foreign_keys_in_their_order(c):
+    for layout, change in (
+            ("PARTITION BY LIST (id)", "CREATE TABLE herd_a PARTITION OF herd DEFAULT"),
+            ("PARTITION BY LIST (id)", "CREATE TABLE herd_a (LIKE herd);"
+             " ALTER TABLE herd ATTACH PARTITION herd_a DEFAULT"),
+            ("", "SELECT nodedb.create_distributed_table('herd', 'id', 2)")):
+        make(c, f"CREATE TABLE herd (id int PRIMARY KEY) {layout};"
+             " CREATE TABLE cow (id int REFERENCES herd REFERENCES herd ON DELETE CASCADE)")
+        for node in 1, 2:
+            c.execute(node, "SET nodedb.replicate_ddl = off; WITH moved AS (DELETE FROM"
+                      " pg_constraint WHERE confrelid = 'herd'::regclass RETURNING *)"
+                      " INSERT INTO pg_constraint SELECT * FROM moved ORDER BY oid DESC")
+        migrate(c, change, "INSERT INTO herd VALUES (1); INSERT INTO cow VALUES (1)")
+        for node in c:
+            fails("23503", c.execute, node, "DELETE FROM herd")
+        make(c, "DROP TABLE cow, herd")
+
+
+@test
 def indexes_are_chosen_in_the_origins_order(c):
     make(c, "CREATE TABLE member (email text, active bool)",
          "CREATE UNIQUE INDEX one ON member (email)", "CREATE UNIQUE INDEX two ON member (email)",

@@ -423,12 +423,10 @@ void results_run(DdlCommand *c, Node *stmt, const List *results, void (*run)(voi
 	const ListCell *cell;
 
 	bounds_substitute(stmt, results);
+	constraint_order_prepare(stmt);
 	if (IsA(stmt, AlterTableStmt))
-	{
-		constraint_order_prepare((AlterTableStmt *) stmt);
 		foreach (cell, results)
 			substitute_in_subcommands(&s, (AlterTableStmt *) stmt, lfirst(cell));
-	}
 	run_and_store(&s, c, run, arg);
 }
 

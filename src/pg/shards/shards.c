@@ -20,6 +20,7 @@
  */
 #include "ddl/shard_lock.h"
 #include "ddl/branches.h"
+#include "ddl/constraint_order.h"
 #include "ddl/ddl.h"
 #include "ddl/gather.h"
 #include "ddl/index_unshared.h"
@@ -564,6 +565,7 @@ make_partitions(const Sharding *p, const char *options, bool are_prepared)
 
 	if (!nodedb_pg_class(p->relid, &form))
 		elog(ERROR, "cache lookup failed for relation %u", p->relid);
+	constraint_order_before_partition(p->relid);
 	for (int i = 0; i < p->n_shards; i++)
 	{
 		char	   *name = shard_name(p->relid, i);
