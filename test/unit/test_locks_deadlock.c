@@ -3,6 +3,8 @@
  */
 #include "locks_kit.h"
 
+#include "core/locks/locks_internal.h"
+
 static LockWait *add_wait(uint32_t pid, uint32_t age_ms, uint32_t timeout_ms)
 {
 	KitNode *node = &kit.nodes[pid / 10];
@@ -210,6 +212,24 @@ static void an_incomplete_table_lock_is_restarted(void **state)
 	expect_verdicts("victim 21");
 }
 
+/* The edge to its former request must not count as one to a lock that it holds. */
+static void a_request_that_restarts_between_the_rounds_makes_no_victim(void **state)
+{
+	LockWait first[] = {
+		{.node = 2, .pid = 21, .id = 21, .age_ms = 20, .timeout_ms = 10},
+		{.node = 3, .pid = 31, .id = 31, .age_ms = 90, .timeout_ms = 1000, .number = 1}};
+	LockWait second[] = {first[0], first[1]};
+	LockEdge edges[] = {*add_edge(21, 31, 0), *add_edge(31, 21, 0)};
+
+	(void) state;
+	edges[0].blocker_number = 1;
+	second[1].number = 2;
+	(void) kit_events();
+	locks__deadlocks_resolve(locks_of(11), &(LockGraph){first, edges, 2, 2},
+							 &(LockGraph){second, edges, 2, 2});
+	assert_string_equal(kit_events(), "");
+}
+
 static void an_upgrade_passes_the_request_that_waits_for_it(void **state)
 {
 	(void) state;
@@ -318,6 +338,7 @@ int main(void)
 		KIT_TEST(a_local_cycle_is_left_to_postgresql_for_a_while),
 		KIT_TEST(a_coarse_lock_is_passed),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
+		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
 		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),
 		KIT_TEST(a_silent_node_is_left_out),
 		KIT_TEST(a_report_is_bounded),

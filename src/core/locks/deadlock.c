@@ -218,7 +218,9 @@ static bool begin_search(Search *s, const LockGraph *before, const LockGraph *no
 		const LockWait *wait = &now->waits[i];
 		uint32_t earlier = find_wait(before, wait->node, wait->pid);
 
-		s->vertices[i].removed = earlier == NONE || before->waits[earlier].id != wait->id;
+		/* After a restart, an edge to the former request would look like one to a held lock. */
+		s->vertices[i].removed = earlier == NONE || before->waits[earlier].id != wait->id ||
+								 before->waits[earlier].number != wait->number;
 		s->vertices[i].first_arc = edge;
 		for (; edge < now->edge_count && now->edges[edge].waiter_node == wait->node &&
 			   now->edges[edge].waiter_pid == wait->pid;
