@@ -573,6 +573,27 @@ def a_large_table_can_be_restored_in_batches(c):
 
 
 @test
+def a_partition_is_restored_while_its_parent_gets_a_key(c):
+    """These are the steps of two jobs of pg_restore."""
+    waiting = ("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+               " AND query ~ '^ALTER' AND query_start < now() - interval '0.3 s'")
+    with schema(c, "jobs", "CREATE TABLE log (t int NOT NULL) PARTITION BY LIST (t);"
+                " CREATE TABLE one PARTITION OF log FOR VALUES IN (1)"):
+        preamble = re.findall(r"(?m)^(?:SET|SELECT) .*", client("pg_dump", "-anjobs", c.dsn(1)))
+        for node, key in (1, "PRIMARY KEY"), (2, "UNIQUE"):
+            with c.connect(1) as loader, c.connect(node) as indexer, \
+                    concurrent.futures.ThreadPoolExecutor() as pool:
+                for sql in *preamble, "BEGIN", "TRUNCATE ONLY jobs.one":
+                    loader.execute(sql)
+                adding = pool.submit(indexer.execute, f"ALTER TABLE ONLY jobs.log ADD {key} (t)")
+                poll("its wait", lambda: c.execute(node, waiting))
+                loader.execute("COPY jobs.one FROM PROGRAM 'echo 1'; COMMIT")
+                adding.result()
+            equal(c.execute(2, "TABLE jobs.log"), [("1",)])
+        c.execute(1, "DROP TABLE jobs.log")
+
+
+@test
 def an_incompletely_restored_key_stops_writers(c):
     with schema(c, "mixed", SHOP + """; DROP TABLE item; CREATE TABLE city (id int PRIMARY KEY);
             ALTER TABLE firm ADD city int REFERENCES city""") as p:
