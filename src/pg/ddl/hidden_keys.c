@@ -3,7 +3,7 @@
  * (hidden_keys.h).
  *
  * A foreign key has a part for each shard that it references, with a name like item_fkey1. The parts
- * of a new key are renamed at once, because the same command may go on to create another key.
+ * of a new key are renamed at once, because the same command may then create another key.
  * Those that sharding or release 0.6 has created are renamed when a name is needed.
  *
  * Invariant: this runs inside the replicated command, so all nodes rename the same parts.
@@ -21,10 +21,8 @@
 #include "catalog/pg_constraint.h"
 #include "commands/seclabel.h"
 #include "commands/tablecmds.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
-#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 static void free_name(const RangeVar *table, const char *name)
@@ -106,19 +104,15 @@ void hidden_keys_free_names(const Node *stmt)
 /* The caches do not show the row yet. */
 static FormData_pg_constraint read_new_constraint(Oid constraint)
 {
-	Relation catalog = table_open(ConstraintRelationId, AccessShareLock);
 	FormData_pg_constraint form = {0};
-	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple row;
 
-	ScanKeyInit(&key, Anum_pg_constraint_oid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(constraint));
-	scan = systable_beginscan(catalog, ConstraintOidIndexId, true, SnapshotSelf, 1, &key);
+	scan = catalog_scan_latest(ConstraintRelationId, ConstraintOidIndexId, Anum_pg_constraint_oid,
+							   constraint);
 	if ((row = systable_getnext(scan)) != NULL)
 		memcpy(&form, GETSTRUCT(row), offsetof(FormData_pg_constraint, confupdtype));
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return form;
 }
 

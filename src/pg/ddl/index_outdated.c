@@ -279,21 +279,17 @@ static bool has_changed(Oid function)
 										 Anum_pg_proc_proconfig,  Anum_pg_proc_proisstrict};
 	HeapTuple before = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
 	bool differs = false;
-	Relation catalog;
-	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple after;
 
 	if (before == NULL)
 		return false;
-	catalog = table_open(ProcedureRelationId, AccessShareLock);
-	ScanKeyInit(&key, Anum_pg_proc_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(function));
-	scan = systable_beginscan(catalog, ProcedureOidIndexId, true, SnapshotSelf, 1, &key);
+	scan =
+		catalog_scan_latest(ProcedureRelationId, ProcedureOidIndexId, Anum_pg_proc_oid, function);
 	after = systable_getnext(scan);
 	for (int i = 0; after != NULL && i < lengthof(meaning); i++)
-		differs |= column_differs(before, after, RelationGetDescr(catalog), meaning[i]);
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+		differs |= column_differs(before, after, RelationGetDescr(scan->heap_rel), meaning[i]);
+	catalog_scan_end(scan);
 	return differs;
 }
 

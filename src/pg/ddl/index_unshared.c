@@ -192,20 +192,15 @@ static bool is_named_as_transient(Oid index)
 /* Only a concurrent command creates an index that is not ready. Its row is not visible yet. */
 static void mark_if_concurrent(Oid relid)
 {
-	Relation catalog = table_open(IndexRelationId, AccessShareLock);
 	Oid table = InvalidOid;
-	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple tuple;
 
-	ScanKeyInit(&key, Anum_pg_index_indexrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(relid));
-	scan = systable_beginscan(catalog, IndexRelidIndexId, true, SnapshotSelf, 1, &key);
+	scan = catalog_scan_latest(IndexRelationId, IndexRelidIndexId, Anum_pg_index_indexrelid, relid);
 	tuple = systable_getnext(scan);
 	if (HeapTupleIsValid(tuple) && !((Form_pg_index) GETSTRUCT(tuple))->indisready)
 		table = ((Form_pg_index) GETSTRUCT(tuple))->indrelid;
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	if (!OidIsValid(table) || !OidIsValid(nodedb_am_oid()) ||
 		ddl_relation_scope(table) != DDL_CLUSTER)
 		return;

@@ -8,6 +8,7 @@
 #include "catalog/pg_shdepend.h"
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
 
 /* The scan copies the keys. */
 static SysScanDesc begin_scan(Oid catalog, Oid index, int key_count, ScanKey keys)
@@ -34,6 +35,14 @@ SysScanDesc catalog_scan_by_oid(Oid catalog, Oid index, AttrNumber column, Oid v
 	ScanKeyData key = oid_key(column, value);
 
 	return begin_scan(catalog, index, 1, &key);
+}
+
+SysScanDesc catalog_scan_latest(Oid catalog, Oid index, AttrNumber column, Oid value)
+{
+	ScanKeyData key = oid_key(column, value);
+
+	return systable_beginscan(table_open(catalog, AccessShareLock), index, OidIsValid(index),
+							  SnapshotSelf, 1, &key);
 }
 
 SysScanDesc catalog_scan_user_oids(Oid catalog, Oid index, AttrNumber column)

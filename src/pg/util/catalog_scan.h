@@ -1,5 +1,5 @@
 /*
- * catalog_scan.h: reads the rows of a system catalog under the catalog snapshot.
+ * catalog_scan.h: reads the rows of a system catalog, normally under the catalog snapshot.
  *
  * The catalog is locked in ACCESS SHARE mode until catalog_scan_end(). After an error, the
  * transaction's abort ends the scan.
@@ -17,6 +17,8 @@
 extern SysScanDesc catalog_scan_all(Oid catalog);
 /* The rows that have the OID in a column. The index begins with that column, or is InvalidOid. */
 extern SysScanDesc catalog_scan_by_oid(Oid catalog, Oid index, AttrNumber column, Oid value);
+/* The same under SnapshotSelf, so that an object access hook sees what its command has written. */
+extern SysScanDesc catalog_scan_latest(Oid catalog, Oid index, AttrNumber column, Oid value);
 /* The rows in which that column has the OID of an object that initdb did not create. */
 extern SysScanDesc catalog_scan_user_oids(Oid catalog, Oid index, AttrNumber column);
 /* The rows of pg_depend that lead to the object, or to one of its columns. */
