@@ -72,6 +72,24 @@ def overwrite_on_disk(c, relation, old, new):
     c.wait_ready()
 
 
+@contextlib.contextmanager
+def writes_are_lost(c, relation):
+    """The relation's file on the odd node gets its earlier contents back after the block."""
+    c.wait_caught_up()
+    path = os.path.join(c.servers[ODD].data,
+                        c.value(ODD, "SELECT pg_relation_filepath($1::regclass)", relation))
+    c.execute(ODD, "CHECKPOINT")
+    with open(path, "rb") as file:
+        contents = file.read()
+    yield
+    c.wait_caught_up()
+    c.stop(ODD)
+    with open(path, "wb") as file:
+        file.write(contents)
+    c.start(ODD)
+    c.wait_ready()
+
+
 def check_indexes(c, table):
     c.execute(1, "CREATE EXTENSION IF NOT EXISTS amcheck")
     c.execute(ODD, "SELECT bt_index_check(indexrelid, true) FROM pg_index"
@@ -288,18 +306,8 @@ def an_unreadable_value_is_repaired(c):
 def index_entries_of_lost_rows_do_not_outlive_the_repair(c):
     c.execute(1, "CREATE TABLE stale (id int PRIMARY KEY, n int); CREATE INDEX ON stale (n);"
                  " INSERT INTO stale VALUES (0, 0)")
-    c.wait_caught_up()
-    path = os.path.join(c.servers[ODD].data, c.value(ODD, "SELECT pg_relation_filepath('stale')"))
-    c.execute(ODD, "CHECKPOINT")
-    with open(path, "rb") as file:
-        old_rows = file.read()
-    c.execute(1, "INSERT INTO stale VALUES (2, 20), (1, 10)")
-    c.wait_caught_up()
-    c.stop(ODD)
-    with open(path, "wb") as file:
-        file.write(old_rows)
-    c.start(ODD)
-    c.wait_ready()
+    with writes_are_lost(c, "stale"):
+        c.execute(1, "INSERT INTO stale VALUES (2, 20), (1, 10)")
     c.execute(ODD, "REINDEX INDEX stale_pkey")
     a_round(c)
     wait_repaired(c, ODD, "stale")
@@ -331,25 +339,39 @@ def a_waiting_rebuild_keeps_no_other_table_in_service(c):
 @long_test
 def a_row_that_its_index_has_lost_is_not_duplicated(c):
     c.execute(1, "CREATE TABLE lost (id int PRIMARY KEY); INSERT INTO lost VALUES (1)")
-    c.wait_caught_up()
-    path = os.path.join(c.servers[ODD].data,
-                        c.value(ODD, "SELECT pg_relation_filepath('lost_pkey')"))
-    c.execute(ODD, "CHECKPOINT")
-    with open(path, "rb") as file:
-        old_index = file.read()
-    c.execute(1, "INSERT INTO lost VALUES (2)")
-    c.wait_caught_up()
-    c.stop(ODD)
-    with open(path, "wb") as file:
-        file.write(old_index)
-    c.start(ODD)
-    c.wait_ready()
+    with writes_are_lost(c, "lost_pkey"):
+        c.execute(1, "INSERT INTO lost VALUES (2)")
     a_round(c)
-    poll("the repair to fail", lambda: "REINDEX" in c.value(ODD, "SELECT nodedb.status()"))
-    c.execute(ODD, "REINDEX INDEX lost_pkey")
     wait_repaired(c, ODD, "lost")
+    poll("the rebuild", lambda: not c.execute(ODD, "TABLE nodedb.set_aside_indexes"))
+    equal(c.value(ODD, "SELECT id FROM lost WHERE id = 2"), "2")
     same_everywhere(c, "lost")
     c.execute(1, "DROP TABLE lost")
+
+
+def lose_change_and_repair(c, table, change):
+    c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int UNIQUE);"
+                 f" INSERT INTO {table} SELECT i, i FROM generate_series(1, 100) i")
+    with writes_are_lost(c, table):
+        c.execute(1, change)
+        c.wait_caught_up()
+        c.execute(ODD, "REINDEX TABLE " + table)
+    a_round(c)
+    wait_repaired(c, ODD, table)
+    same_everywhere(c, table)
+    check_indexes(c, table)
+    c.execute(1, "DROP TABLE " + table)
+
+
+@test
+def a_deleted_row_that_returns_without_an_index_entry_is_removed(c):
+    lose_change_and_repair(c, "returned", "DELETE FROM returned WHERE id = 7")
+
+
+@long_test
+def a_primary_key_that_points_beyond_its_table_is_rebuilt(c):
+    lose_change_and_repair(c, "short",
+                           "INSERT INTO short SELECT i, i FROM generate_series(101, 900) i")
 
 
 @long_test

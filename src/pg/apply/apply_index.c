@@ -487,7 +487,7 @@ static void insert_carefully(Insertion *insertion)
 		return;
 	if (insertion->sqlerrcode == ERRCODE_UNIQUE_VIOLATION ||
 		insertion->sqlerrcode == ERRCODE_EXCLUSION_VIOLATION)
-		aside_list_note_duplicate();
+		aside_list_request_comparison();
 	set_aside(index, insertion->message);
 }
 

@@ -123,7 +123,7 @@ static void recheck_carefully(RecheckRun *run)
 	}
 	/* The checks have ended early, so wait for every local transaction that could have such a key. */
 	aside_list_lock_table(RelationGetRelid(run->rel), ShareLock);
-	aside_list_note_duplicate();
+	aside_list_request_comparison();
 	ereport(WARNING,
 			(errmsg("nodedb: committed rows violate deferrable constraint %s",
 					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(run->index)), RelationGetRelationName(run->index))),

@@ -283,6 +283,9 @@ bool index_rebuild_start_if_needed(void)
 		started_at = GetCurrentTimestamp();
 	if (pg_atomic_read_u32(&state->wants_comparison) != 0 && nodedb_compare_rate != 0)
 	{
+		/* A round that is running may have passed the table. */
+		if (compare_is_pending())
+			return false;
 		compare_request();
 		pg_atomic_write_u32(&state->wants_comparison, 0);
 	}

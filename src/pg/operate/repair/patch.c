@@ -19,12 +19,8 @@
 #include "miscadmin.h"
 #include "util/hash_table.h"
 #include "util/rights.h"
-#include "storage/lmgr.h"
-#include "utils/guc.h"
+#include "storage/bufmgr.h"
 #include "utils/snapmgr.h"
-
-/* The applier queues behind this request for the table lock, so the wait is short. */
-#define LOCK_TIMEOUT "500ms"
 
 /* How many more rows with this digest this node had than the majority. */
 typedef struct Surplus
@@ -83,26 +79,34 @@ static Surplus *surplus_of(const Patch *patch, uint64 digest)
 	return surplus;
 }
 
-/* Returns how many more rows this node had than the majority. */
-static int64 count_surplus(Patch *patch, const Vote *vote)
+static void count_surplus(Patch *patch, const Vote *vote)
 {
 	StringInfoData own = open_list(vote->own_digests);
 	StringInfoData source = open_list(vote->source_rows);
-	int64 total = 0;
 
 	patch->surplus = hash_table_create("nodedb repair", 1024, sizeof(uint64), sizeof(Surplus),
 									   CurrentMemoryContext);
-	for (; own.cursor < own.len; total++)
+	while (own.cursor < own.len)
 		surplus_of(patch, (uint64) pq_getmsgint64(&own))->count++;
-	for (; source.cursor < source.len; total--)
+	while (source.cursor < source.len)
 	{
 		surplus_of(patch, (uint64) pq_getmsgint64(&source))->count--;
 		(void) next_values(&source);
 	}
-	return total;
 }
 
 /* ---- the table ---- */
+
+/* A table that has been sharded since the repair began has no files. */
+static Relation open_table(Oid relid)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+
+	if (!range_is_comparable(relid))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("the table's definition changed during the repair")));
+	return rel;
+}
 
 static bool is_read_by_key(Relation rel)
 {
@@ -122,17 +126,26 @@ static void check_primary_key(Relation rel)
 	TupleTableSlot *slot = table_slot_create(rel, NULL);
 	TableScanDesc all = table_beginscan(rel, GetActiveSnapshot(), 0, NULL);
 	IndexScanDesc by_key = pg_index_beginscan(rel, index, GetActiveSnapshot(), 0);
+	BlockNumber page_count = 0;
 	int64 unindexed = 0;
+	ItemPointer tid;
 
 	index_rescan(by_key, NULL, 0, NULL, 0);
 	for (; table_scan_getnextslot(all, ForwardScanDirection, slot); unindexed++)
 		CHECK_FOR_INTERRUPTS();
-	for (; index_getnext_slot(by_key, ForwardScanDirection, slot); unindexed--)
+	while ((tid = index_getnext_tid(by_key, ForwardScanDirection)) != NULL)
+	{
 		CHECK_FOR_INTERRUPTS();
-	if (unindexed != 0)
-		ereport(ERROR, (errcode(ERRCODE_INDEX_CORRUPTED),
-						errmsg("index \"%s\" does not match its table and needs REINDEX",
-							   RelationGetRelationName(index))));
+		if (ItemPointerGetBlockNumber(tid) >= page_count)
+			page_count = RelationGetNumberOfBlocks(rel);
+		if (ItemPointerGetBlockNumber(tid) >= page_count)
+			break;
+		unindexed -= index_fetch_heap(by_key, slot);
+	}
+	if (unindexed != 0 || tid != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_INDEX_CORRUPTED),
+				 errmsg("index \"%s\" does not match its table", RelationGetRelationName(index))));
 	index_endscan(by_key);
 	table_endscan(all);
 	ExecDropSingleTupleTableSlot(slot);
@@ -142,29 +155,22 @@ static void check_primary_key(Relation rel)
 
 void repair__check_primary_key(Oid relid)
 {
-	Relation rel = table_open(relid, AccessShareLock);
+	Relation rel = open_table(relid);
 
 	if (is_read_by_key(rel))
 		check_primary_key(rel);
 	table_close(rel, AccessShareLock);
 }
 
-static void lock_briefly(Oid relid, LOCKMODE mode)
-{
-	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
-							 GUC_ACTION_LOCAL, true, 0, false);
-	LockRelationOid(relid, mode);
-}
-
 void repair__set_indexes_aside(Oid relid)
 {
-	Relation rel = table_open(relid, AccessShareLock);
+	Relation rel = open_table(relid);
 	List *indexes = list_delete_oid(RelationGetIndexList(rel), pg_primary_key(rel));
 	ListCell *cell;
 
-	table_close(rel, AccessShareLock);
+	table_close(rel, NoLock);
 	if (indexes != NIL)
-		lock_briefly(relid, AccessExclusiveLock);
+		key_check_lock_briefly(relid, AccessExclusiveLock);
 	foreach (cell, indexes)
 	{
 		Relation index = try_relation_open(lfirst_oid(cell), AccessShareLock);
@@ -179,7 +185,7 @@ void repair__set_indexes_aside(Oid relid)
 
 bool repair__is_rebuilding_indexes(Oid relid)
 {
-	Relation rel = table_open(relid, AccessShareLock);
+	Relation rel = open_table(relid);
 	bool is_rebuilding = false;
 	AsideIndex index;
 	ListCell *cell;
@@ -246,14 +252,10 @@ void repair__patch(Repair *repair, const Vote *vote, TableLayout layout)
 		range_table(&vote->range) != repair->relid)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("the table's definition changed during the repair")));
-	if (count_surplus(&patch, vote) < 0 && is_read_by_key(rel) && !repair->index_checked)
-	{
-		check_primary_key(rel);
-		repair->index_checked = true;
-	}
+	count_surplus(&patch, vote);
 	/* The snapshot keeps these row versions in place, so the scan need not block the applier. */
 	(void) range_visit(rel, &vote->range, PG_UINT64_MAX, note_if_wrong, &patch, &unused);
-	lock_briefly(repair->relid, ExclusiveLock);
+	key_check_lock_briefly(repair->relid, ExclusiveLock);
 	changed = change_rows(rel, &patch, vote);
 	table_close(rel, NoLock);
 	repair->rows_changed += changed;

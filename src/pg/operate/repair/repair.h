@@ -27,6 +27,7 @@ typedef struct Repair
 	int64 difference_number; /* the highest one among those ranges, or 0 */
 	bool is_copying;		 /* its group is not ready on this node, so the repair must wait */
 	bool index_checked;
+	bool has_corrupt_index; /* that is why the repair failed */
 	bool indexes_set_aside;
 	uint64 rows_changed;
 	char *error; /* why the repair failed, or NULL; in `context` */

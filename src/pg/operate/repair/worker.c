@@ -92,6 +92,7 @@ static bool run_locally(void (*run)(LocalWork *work), LocalWork *work)
 		edata = CopyErrorData();
 		FlushErrorState();
 		AbortCurrentTransaction();
+		work->repair->has_corrupt_index |= edata->sqlerrcode == ERRCODE_INDEX_CORRUPTED;
 		category = ERRCODE_TO_CATEGORY(edata->sqlerrcode);
 		if (category != ERRCODE_TRANSACTION_ROLLBACK && category != ERRCODE_OPERATOR_INTERVENTION &&
 			edata->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
@@ -103,8 +104,11 @@ static bool run_locally(void (*run)(LocalWork *work), LocalWork *work)
 	return committed;
 }
 
-static void read_layout(LocalWork *work)
+static void prepare_patch(LocalWork *work)
 {
+	if (!work->repair->index_checked)
+		repair__check_primary_key(work->repair->relid);
+	work->repair->index_checked = true;
 	work->layout = repair__layout(work->repair->relid);
 }
 
@@ -116,6 +120,14 @@ static void patch_rows(LocalWork *work)
 static void check_index(LocalWork *work)
 {
 	repair__check_primary_key(work->repair->relid);
+}
+
+/* Votes have read through the primary key, so the whole table is verified again. */
+static void set_all_indexes_aside(LocalWork *work)
+{
+	(void) damage_note_mismatch(work->repair->relid);
+	key_check_set_aside(work->repair->relid);
+	repair__set_indexes_aside(work->repair->relid);
 }
 
 static void advance_rebuilds(LocalWork *work)
@@ -169,7 +181,7 @@ static bool patch_range(Repair *repair, const Vote *probe)
 		work.vote.range.up_to = probe->stopped_at;
 	}
 	STOP_EVENT("repair-begin");
-	if (!run_locally(read_layout, &work) || !hold_vote(repair, &work.vote) ||
+	if (!run_locally(prepare_patch, &work) || !hold_vote(repair, &work.vote) ||
 		work.vote.result == VOTE_AGREES)
 		return repair->error == NULL;
 	if (work.vote.own_digests == NULL)
@@ -292,6 +304,16 @@ static bool repair_table(Repair *repair)
 	return fail(repair, "replicated changes keep encountering damaged rows");
 }
 
+static bool repair_with_new_indexes(Repair *repair)
+{
+	if (!repair->has_corrupt_index ||
+		!run_locally(set_all_indexes_aside, &(LocalWork){.repair = repair}))
+		return false;
+	repair->error = NULL;
+	repair->indexes_set_aside = true;
+	return rebuild_indexes(repair) && repair_table(repair);
+}
+
 static Failure *find_failure(Oid relid)
 {
 	ListCell *cell;
@@ -377,7 +399,7 @@ static void repair_suspects(List *repairs)
 		if (!is_due(repair))
 			continue;
 		pgstat_report_activity(STATE_RUNNING, psprintf("repairing %s", table_name(repair)));
-		if (repair->error == NULL && repair_table(repair))
+		if (repair->error == NULL && (repair_table(repair) || repair_with_new_indexes(repair)))
 		{
 			forget_failure(repair->relid);
 			repair__record(repair);

@@ -94,7 +94,7 @@ void aside_list_note_change(void)
 	has_news = true;
 }
 
-void aside_list_note_duplicate(void)
+void aside_list_request_comparison(void)
 {
 	pg_atomic_write_u32(&aside_list_state()->wants_comparison, 1);
 	aside_list_note_change();

@@ -32,8 +32,8 @@ extern AsideState *aside_list_state(void);
 
 /* A mark has changed. The lease worker looks at the marks when this transaction has ended. */
 extern void aside_list_note_change(void);
-/* A committed row violates a constraint on this node. The lease worker starts a comparison. */
-extern void aside_list_note_duplicate(void);
+/* This node may have a surplus row. The lease worker starts a new round of comparison. */
+extern void aside_list_request_comparison(void);
 extern void aside_list_count_addition(void);
 
 /*
