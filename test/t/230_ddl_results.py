@@ -579,6 +579,20 @@ def a_setting_may_name_an_object_that_is_gone(c):
 
 
 @test
+def a_session_outlives_its_login_role(c):
+    migrate(c, "CREATE ROLE tenant; CREATE ROLE lease IN ROLE tenant;"
+            " CREATE SCHEMA leased AUTHORIZATION tenant")
+    with c.connect(1) as session:
+        session.execute("SET SESSION AUTHORIZATION lease; SET ROLE tenant")
+        c.execute(2, "DROP ROLE lease")
+        session.execute("CREATE TABLE leased.item (n int)")
+        session.execute("CREATE INDEX CONCURRENTLY ON leased.item (n)")
+    everywhere(c, "SELECT relowner::regrole FROM pg_class WHERE oid = 'leased.item'::regclass",
+               "tenant")
+    migrate(c, "DROP OWNED BY tenant; DROP ROLE tenant")
+
+
+@test
 def rebuilt_foreign_keys_keep_their_order(c):
     make(c, "CREATE TABLE owner (id int PRIMARY KEY); INSERT INTO owner VALUES (1);"
          " CREATE TABLE pet (id int REFERENCES owner REFERENCES owner ON DELETE CASCADE);"

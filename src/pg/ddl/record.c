@@ -142,7 +142,8 @@ static void
 encode_command(StringInfo out, const char *text, const char *setting, const char *value, Oid type_oids, const List *results)
 {
 	const char *role = role_name(GetUserId());
-	const char *session_role = role_name(GetSessionUserId());
+	/* After SET ROLE, a session keeps working if its login role is dropped. */
+	const char *session_role = GetUserNameFromId(GetSessionUserId(), true) != NULL ? role_name(GetSessionUserId()) : role;
 	List	   *pairs = ddl_record_settings();
 	const ListCell *lc;
 	NdBuf		buf;

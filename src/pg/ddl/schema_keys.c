@@ -474,7 +474,7 @@ static void use_named_roles(Keys *keys, Node *stmt)
 	}
 }
 
-/* A replay runs as these roles. One that is gone has no name, and its command fails. */
+/* A replay runs as these roles. One that is gone has no name, and no replay uses it. */
 static void use_session(Keys *keys)
 {
 	const Oid roles[] = {GetUserId(), GetSessionUserId()};
