@@ -4,7 +4,7 @@
  *
  * A foreign key has a part for each shard that it references, with a name like item_fkey1. The parts
  * of a new key are renamed at once, because the same command may then create another key.
- * Those that sharding or release 0.6 has created are renamed when a name is needed.
+ * Sharding renames its parts at its end, and those of release 0.6 are renamed when a name is needed.
  *
  * Invariant: this runs inside the replicated command, so all nodes rename the same parts.
  */
@@ -21,6 +21,7 @@
 #include "catalog/pg_constraint.h"
 #include "commands/seclabel.h"
 #include "commands/tablecmds.h"
+#include "nodes/makefuncs.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
@@ -64,6 +65,23 @@ static void free_generated_names(const RangeVar *table)
 	catalog_scan_end(scan);
 	foreach (cell, names)
 		free_name(table, lfirst(cell));
+}
+
+void hidden_keys_after_sharding(Oid relid)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(ConstraintRelationId, InvalidOid, Anum_pg_constraint_confrelid, relid);
+	List *tables = NIL;
+	HeapTuple row;
+	ListCell *cell;
+
+	while ((row = systable_getnext(scan)) != NULL)
+		tables = list_append_unique_oid(tables, ((Form_pg_constraint) GETSTRUCT(row))->conrelid);
+	catalog_scan_end(scan);
+	list_sort(tables, list_oid_cmp); /* the order of creation, which all nodes share */
+	foreach (cell, tables)
+		free_generated_names(makeRangeVar(get_namespace_name(get_rel_namespace(lfirst_oid(cell))),
+										  get_rel_name(lfirst_oid(cell)), -1));
 }
 
 static void make_room_for(const RangeVar *table, const Constraint *constraint)

@@ -8,6 +8,8 @@
 
 /* Renames the hidden constraints whose names this command uses or may generate. */
 extern void hidden_keys_free_names(const Node *stmt);
+/* Renames those that sharding this table has just created. */
+extern void hidden_keys_after_sharding(Oid relid);
 extern ObjectAccessHook hidden_keys_object_access;
 
 #endif

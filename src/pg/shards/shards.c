@@ -23,6 +23,7 @@
 #include "ddl/constraint_order.h"
 #include "ddl/ddl.h"
 #include "ddl/gather.h"
+#include "ddl/hidden_keys.h"
 #include "ddl/index_unshared.h"
 #include "ddl/sharded.h"
 #include "ddl/type_oids.h"
@@ -757,7 +758,10 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	if (get_rel_relkind(p.relid) == RELKIND_PARTITIONED_TABLE)
 		undistribute(p.relid, prepared && p.column != NULL ? ROWS_LEFT : rows);
 	if (p.column != NULL)
+	{
 		distribute(&p, rows);
+		hidden_keys_after_sharding(p.relid);
+	}
 	gather_drop_remote_rows(p.relid);
 	if (estimates != NULL)
 		estimates_restore(estimates, &p);
