@@ -470,6 +470,19 @@ def hidden_foreign_keys_take_no_generated_names(c):
 
 
 @test
+def the_shards_of_a_new_partition_take_no_names_of_foreign_keys(c):
+    with schema(c, "monthly", "CREATE TABLE log (t int, d int, PRIMARY KEY (t, d))"
+                " PARTITION BY LIST (d); CREATE TABLE one PARTITION OF log FOR VALUES IN (1)") as p:
+        p.shard("log")
+        p.run("CREATE TABLE item (t int, d int, FOREIGN KEY (t, d) REFERENCES log)",
+              "CREATE TABLE two PARTITION OF log FOR VALUES IN (2)",
+              "CREATE TABLE three PARTITION OF log FOR VALUES IN (3)",
+              "ALTER TABLE item ADD FOREIGN KEY (t, d) REFERENCES log",
+              "SELECT conname FROM pg_constraint WHERE conrelid = 'item'::regclass"
+              " AND conparentid = 0", "ALTER TABLE item ALTER t TYPE bigint")
+
+
+@test
 def an_index_can_name_the_default_tablespace(c):
     with schema(c, "spaced", "CREATE TABLE item (t int, n int)") as p:
         p.shard("item")
@@ -591,6 +604,34 @@ def a_partition_is_restored_while_its_parent_gets_a_key(c):
                 adding.result()
             equal(c.execute(2, "TABLE jobs.log"), [("1",)])
         c.execute(1, "DROP TABLE jobs.log")
+
+
+@test
+def a_writer_of_a_partition_does_not_deadlock_with_a_change_of_its_parent(c):
+    waiting = ("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query = $1"
+               " AND query_start < now() - interval '0.3 s'")
+
+    def interleave(node, command, earlier="SELECT"):
+        with c.connect(1) as writer, c.connect(node) as changer, \
+                concurrent.futures.ThreadPoolExecutor() as pool:
+            writer.execute("BEGIN; DELETE FROM direct.one")
+            changer.execute("SET search_path = direct; BEGIN; " + earlier)
+            command += "; COMMIT"
+            change = pool.submit(changer.execute, command)
+            poll("its wait", lambda: change.done() or c.execute(node, waiting, command))
+            writer.execute("INSERT INTO direct.log VALUES (1); COMMIT")
+            change.result()
+
+    with schema(c, "direct", "CREATE TABLE log (t int) PARTITION BY LIST (t);"
+                " CREATE TABLE one PARTITION OF log FOR VALUES IN (1)"):
+        for node in 1, 2:
+            for command in ("CREATE TABLE two PARTITION OF log FOR VALUES IN (2)",
+                            "ALTER TABLE log DETACH PARTITION two",
+                            "ALTER TABLE log ATTACH PARTITION two FOR VALUES IN (2)",
+                            "DROP TABLE two", "ALTER TABLE ONLY log ALTER t SET DEFAULT 1"):
+                interleave(node, command)
+            fails("40P01", interleave, node, "ALTER TABLE log ADD n int", "LOCK ONLY log")
+        c.execute(1, "DROP TABLE direct.log")
 
 
 @test

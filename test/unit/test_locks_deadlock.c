@@ -84,6 +84,20 @@ static void a_preferred_wait_fails_last(void **state)
 	expect_verdicts("victim 31");
 }
 
+static void a_yielding_wait_fails_at_once_and_alone(void **state)
+{
+	LockWait *other;
+
+	(void) state;
+	cross_locks(0);
+	add_wait(31, 5000, LOCKS_YIELDING);
+	expect_verdicts("");
+	other = add_wait(21, 10, 1000);
+	expect_verdicts("victim 31");
+	other->age_ms = 1000;
+	expect_verdicts("victim 31");
+}
+
 static void a_shorter_timeout_fails_first_and_alone(void **state)
 {
 	(void) state;
@@ -330,6 +344,7 @@ int main(void)
 		KIT_TEST(the_first_check_that_sees_the_cycle_fails),
 		KIT_TEST(a_check_that_came_before_the_cycle_does_not_count),
 		KIT_TEST(a_preferred_wait_fails_last),
+		KIT_TEST(a_yielding_wait_fails_at_once_and_alone),
 		KIT_TEST(a_shorter_timeout_fails_first_and_alone),
 		KIT_TEST(each_cycle_has_one_victim_and_bystanders_have_none),
 		KIT_TEST(both_rounds_must_show_the_same_waits),

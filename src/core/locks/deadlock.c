@@ -7,7 +7,7 @@
  *
  * For other cycles the victim is the one that PostgreSQL would choose. There every waiter checks
  * once, when its deadlock_timeout expires, and the first one that finds a cycle fails. A wait with
- * LOCKS_PREFERRED is the exception (locks.h).
+ * LOCKS_PREFERRED or LOCKS_YIELDING is an exception (locks.h).
  *
  * Invariants:
  * 1. Only waits and edges that two rounds in a row have shown are used.
@@ -359,6 +359,12 @@ static void choose_victims(Locks *locks, Search *s)
 {
 	LockWaits *waits = &locks->waits;
 
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		if (s->graph->waits[i].timeout_ms == LOCKS_YIELDING && has_path(s, i, i, ARCS_HARD, 0))
+		{
+			s->vertices[i].removed = true;
+			locks__send_verdict(locks, &s->graph->waits[i], LOCKS_VICTIM);
+		}
 	for (uint32_t i = next_overdue(s); i != NONE; i = next_overdue(s))
 	{
 		const LockWait *wait = &s->graph->waits[i];

@@ -149,6 +149,8 @@ typedef struct LockVisit
  */
 #define LOCKS_PREFERRED UINT32_MAX
 #define LOCKS_PREFERRED_TIMEOUT_MS 60000 /* in case no other member of the cycle fails */
+/* The opposite: such a wait is the victim of its cycle at once, because its process can back off. */
+#define LOCKS_YIELDING (UINT32_MAX - 1)
 
 /* The only LockWait.kind that the deadlock detector knows. */
 #define LOCKS_KIND_RESERVATION 4
@@ -161,7 +163,7 @@ typedef struct LockWait
 	uint64_t id;	/* differs from the ids of the process's other waits */
 	uint64_t alias; /* see LockEdge; 0: none */
 	uint32_t age_ms;
-	uint32_t timeout_ms; /* its deadlock_timeout, or LOCKS_PREFERRED */
+	uint32_t timeout_ms; /* its deadlock_timeout, LOCKS_PREFERRED or LOCKS_YIELDING */
 	uint32_t number;	 /* of the lock that it has asked for; 0: it waits for something else */
 	/* For display and messages only: */
 	uint8_t kind;

@@ -34,6 +34,7 @@
 #define CHECK_AGAIN_MS 1000
 #define GRANT_AGAIN_MS 1
 #define UPGRADE_CHECK_MS 100
+#define YIELD_CHECK_MS 100
 
 /* When each process's current wait is to be checked next. */
 typedef struct CheckSchedule
@@ -116,6 +117,9 @@ static long next_due_ms(const LockWait *wait, long age)
 
 	if (wait->kind == LOCK_WAIT_TABLE)
 		next = Min(next, Max(TABLE_CHECK_FROM_MS, 2 * age));
+	/* A cycle must be found before PostgreSQL's own detector fails its other member. */
+	if (wait->timeout_ms == LOCKS_YIELDING)
+		next = Min(next, age + YIELD_CHECK_MS);
 	return age < wait->timeout_ms ? Min(next, wait->timeout_ms) : next;
 }
 

@@ -17,7 +17,6 @@
  *   dump with --clean, are skipped. So are the extension's comment and the schema's owner, unless a
  *   superuser restores the dump.
  * - A table's rows arrive in one COPY, so the default limit on a transaction's size does not apply.
- * - A job that loads a partition locks its ancestors first, so that parallel jobs do not deadlock.
  *
  * This applies only to sessions that restore a dump. Any other session that sets the access method
  * to heap gets node-local tables, with a warning in case the line was copied from a dump.
@@ -47,9 +46,6 @@
 #include "state/member/adoption_state.h"
 #include "state/member/snapshot_names.h"
 #include "catalog/namespace.h"
-#include "catalog/partition.h"
-#include "storage/lmgr.h"
-#include "utils/acl.h"
 #include "miscadmin.h"
 #include "placement.h"
 #include "session/read.h"
@@ -391,27 +387,6 @@ static PlannedStmt *adapt_command(PlannedStmt *pstmt)
 	return pstmt;
 }
 
-/*
- * A load locks its partition, and later the ancestors for their bounds. Meanwhile another job of
- * pg_restore may run ALTER TABLE ONLY on an ancestor, for which nodedb also locks the partitions.
- */
-static void lock_ancestors_first(const Node *stmt)
-{
-	const RangeVar *name = IsA(stmt, TruncateStmt) ? linitial(((TruncateStmt *) stmt)->relations)
-						   : IsA(stmt, CopyStmt) && ((CopyStmt *) stmt)->is_from
-							   ? ((CopyStmt *) stmt)->relation
-							   : NULL;
-	Oid relid = name != NULL ? RangeVarGetRelid(name, NoLock, true) : InvalidOid;
-	List *ancestors;
-
-	if (!OidIsValid(relid) || !get_rel_relispartition(relid) ||
-		pg_class_aclcheck(relid, GetUserId(), ACL_INSERT) != ACLCHECK_OK)
-		return;
-	ancestors = get_partition_ancestors(relid);
-	for (int i = list_length(ancestors) - 1; i >= 0; i--)
-		LockRelationOid(list_nth_oid(ancestors, i), AccessShareLock);
-}
-
 void restore_utility(UtilityCall *call)
 {
 	PlannedStmt *pstmt = call->pstmt;
@@ -428,10 +403,7 @@ void restore_utility(UtilityCall *call)
 	if (concerned)
 	{
 		if (call->context == PROCESS_UTILITY_TOPLEVEL && is_restoring())
-		{
 			remembered = restore_local_before(pstmt, call->source);
-			lock_ancestors_first(pstmt->utilityStmt);
-		}
 		if (session_in_replicated_database())
 			pstmt = adapt_command(pstmt);
 		if (pstmt == NULL)

@@ -10,6 +10,8 @@
  *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
  * 3. A mode below SHARE is taken on all nodes only if PostgreSQL takes it on the table itself. The
  *    command then waits for each node's index builder or VACUUM before it has the schema lock.
+ * 4. Most commands also lock a table's children, even if PostgreSQL does not. A child's user may need
+ *    the parent next, so a command gives up its locks if it deadlocks while it waits for a child.
  */
 #include "table_locks.h"
 
@@ -170,8 +172,20 @@ typedef struct Locking
 	List *first; /* tables that are locked before the command's own list */
 	LOCKMODE first_mode;
 	int failed_rounds;
+	Oid awaited_child; /* the table that the command waits for with TABLE_LOCK_YIELD */
 	bool any;
 } Locking;
+
+static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
+{
+	bool yields = wait == TABLE_LOCK_QUEUE && cluster_runs_0_7() && has_superclass(relid);
+	bool taken;
+
+	locking->awaited_child = yields ? relid : InvalidOid;
+	taken = table_locks_acquire(relid, mode, yields ? TABLE_LOCK_YIELD : wait);
+	locking->awaited_child = InvalidOid;
+	return taken;
+}
 
 /*
  * An attempt must outlast the open transactions, so its timeouts grow. Once the command holds a
@@ -203,7 +217,7 @@ static void lock_in_order(void *arg)
 		/* Each node's shard builder reads the table until the command takes its files. */
 		if (IsA(c->stmt, CallStmt))
 			mode = ExclusiveLock;
-		locking->any |= table_locks_acquire(lfirst_oid(cell), mode, wait_of(c));
+		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
 	}
 }
 
@@ -255,7 +269,7 @@ static void lock_all_or_none(Locking *locking)
 
 typedef struct AttachAttempt
 {
-	const DdlCommand *command;
+	Locking *locking;
 	List *awaited;
 	List *tried;
 	bool is_trying;
@@ -264,13 +278,14 @@ typedef struct AttachAttempt
 
 static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
 {
+	const DdlCommand *c = attempt->locking->command;
 	ListCell *cell;
 
 	attempt->is_trying = wait == TABLE_LOCK_NOWAIT;
 	foreach (cell, relids)
-		if (list_member_oid(attempt->command->relations, lfirst_oid(cell)))
-			attempt->any |= table_locks_acquire(
-				lfirst_oid(cell), ddl_relation_lock_mode(attempt->command, lfirst_oid(cell)), wait);
+		if (list_member_oid(c->relations, lfirst_oid(cell)))
+			attempt->any |= acquire(attempt->locking, lfirst_oid(cell),
+									ddl_relation_lock_mode(c, lfirst_oid(cell)), wait);
 }
 
 static void await_and_try(void *arg)
@@ -291,9 +306,10 @@ static bool tried_table_is_busy(void *arg, const ErrorData *error)
  * transaction can go from either role to the other, so the command must not wait for one kind while
  * it blocks the other. If both are present, it excludes them with one lock on the parent.
  */
-static bool lock_default_for_attach(const DdlCommand *c, const AlterTableStmt *stmt)
+static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
 {
-	AttachAttempt attempt = {c};
+	const DdlCommand *c = locking->command;
+	AttachAttempt attempt = {locking};
 	Oid parent;
 	Oid partition;
 
@@ -309,9 +325,36 @@ static bool lock_default_for_attach(const DdlCommand *c, const AlterTableStmt *s
 	{
 		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
 			return attempt.any;
-		attempt = (AttachAttempt){c, .awaited = attempt.tried, .tried = attempt.awaited};
+		attempt = (AttachAttempt){locking, .awaited = attempt.tried, .tried = attempt.awaited};
 	}
 	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
+}
+
+static void lock_for_command(void *arg)
+{
+	Locking *locking = arg;
+	const DdlCommand *c = locking->command;
+
+	locking->any = IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE &&
+				   lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
+	lock_in_order(locking);
+}
+
+static bool has_yielded(void *arg, const ErrorData *error)
+{
+	return OidIsValid(((Locking *) arg)->awaited_child) &&
+		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+}
+
+/* This wait does not yield, so it reports a deadlock that the transaction's earlier locks cause. */
+static bool await_child_and_release(void *arg)
+{
+	const Locking *locking = arg;
+	Oid child = locking->awaited_child;
+
+	(void) table_locks_acquire(child, ddl_relation_lock_mode(locking->command, child),
+							   TABLE_LOCK_QUEUE);
+	return false;
 }
 
 bool ddl_lock_relations(const DdlCommand *c)
@@ -320,14 +363,13 @@ bool ddl_lock_relations(const DdlCommand *c)
 
 	if (!ddl_locks_relations(c))
 		return false;
-	if (IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE)
-		locking.any = lock_default_for_attach(c, (AlterTableStmt *) c->stmt);
 	/* A user who has set lock_timeout wants it to fail instead. */
 	if (IsA(c->stmt, CallStmt) && LockTimeout == 0 &&
 		list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
 		lock_all_or_none(&locking);
 	else
-		lock_in_order(&locking);
+		while (!subtransaction_try(lock_for_command, has_yielded, &locking))
+			(void) subtransaction_keep_if(await_child_and_release, &locking);
 	return locking.any;
 }
 

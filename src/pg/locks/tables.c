@@ -294,8 +294,10 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 		return false;
 	row_locks_settle();
 	if (wait != TABLE_LOCK_NOWAIT)
-		lock_waiting_begin((LockWait){
-			.kind = LOCK_WAIT_TABLE, .mode = request.spec.mode, .table = request.spec.table});
+		lock_waiting_begin((LockWait){.kind = LOCK_WAIT_TABLE,
+									  .mode = request.spec.mode,
+									  .table = request.spec.table,
+									  .timeout_ms = wait == TABLE_LOCK_YIELD ? LOCKS_YIELDING : 0});
 	for (int attempts = 1; !request.locked; attempts++)
 	{
 		(void) subtransaction_try(make_attempt, ends_only_attempt, &request);

@@ -44,7 +44,8 @@ static void publish_wait(void)
 
 	SpinLockAcquire(&slot->lock);
 	slot->wait = current;
-	slot->wait.timeout_ms = (uint32) DeadlockTimeout;
+	if (current.id == 0 || current.timeout_ms != LOCKS_YIELDING)
+		slot->wait.timeout_ms = (uint32) DeadlockTimeout;
 	slot->wait_pid = MyProcPid;
 	SpinLockRelease(&slot->lock);
 	published_timeout = DeadlockTimeout;
@@ -128,7 +129,8 @@ long lock_waiting_check(void)
 
 	if (lock_waiting_take_verdict(LOCKS_VICTIM))
 	{
-		pgstat_report_deadlock();
+		if (current.timeout_ms != LOCKS_YIELDING)
+			pgstat_report_deadlock();
 		ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
 						errdetail(DEADLOCK_DETAIL " Process %d was waiting for %s.", MyProcPid,
 								  awaited_object()),

@@ -11,7 +11,7 @@
 
 /*
  * Shows the deadlock detector and nodedb.locks that this backend waits. Only kind, number, alias,
- * mode, table and key of the argument are used. Nothing changes if it is waiting already.
+ * mode, table, key and LOCKS_YIELDING are used. Nothing changes if it is waiting already.
  */
 extern void lock_waiting_begin(LockWait wait);
 
