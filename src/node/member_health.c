@@ -21,6 +21,7 @@
 #include "node/placement/replicas_internal.h"
 #include "progress.h"
 #include "routes.h"
+#include "witness.h"
 #include "node/placement/sequencer_members.h"
 
 #define FLAPS_MS 300000		  /* three lost connections in this time are flapping */
@@ -47,12 +48,19 @@ static void item_health(NdBuf *buf, const void *item)
 	wire_put_health(buf, item);
 }
 
+static bool has_no_successor(const NodeGroup *g)
+{
+	return node__placement(g) != NULL &&
+		   node__other_data_voters(raft_configuration(g->raft), g->node->config.self) == 0;
+}
+
+/* A drain ends when this is 0, so a drained node omits the groups that it cannot hand over. */
 uint32_t node_leads(const Node *n)
 {
 	uint32_t leads = 0;
 
 	for (uint32_t i = 0; i < n->n_groups; i++)
-		leads += n->groups[i]->leads;
+		leads += n->groups[i]->leads && !(n->drained && has_no_successor(n->groups[i]));
 	return leads;
 }
 

@@ -157,13 +157,27 @@ def a_backup_that_lacks_a_group_cannot_be_adopted(c):
         server.discard()
 
 
-def restore(source, server):
+@long_test
+def a_standby_that_lacks_a_group_says_so(c):
+    arrange(c)
+    server = c.servers.pop(c.new_server())
+    try:
+        server.stop()
+        restore(c.servers[4], server, "--write-recovery-conf")
+        with pq.Connection(server.dsn()) as session:
+            report = session.value("SELECT nodedb.status()")
+            equal("in recovery, that LACKS DATA GROUPS" in report, True, report)
+    finally:
+        server.discard()
+
+
+def restore(source, server, *options):
     """Replace the server's data directory with a base backup of the source, and start it."""
     shutil.rmtree(server.data)
     mappings = ["-T%s=%s/restored%s" % (os.readlink(entry), server.dir, entry.name)
                 for entry in os.scandir(os.path.join(source.data, "pg_tblspc"))]
     subprocess.run([os.path.join(BIN, "pg_basebackup"), "-d", source.dsn(), "-D", server.data,
-                    "-c", "fast", "--no-sync", *mappings], check=True, cwd="/",
+                    "-c", "fast", "--no-sync", *mappings, *options], check=True, cwd="/",
                    **cluster.as_postgres())
     server.configure(cluster.CONF + cluster.NODEDB_CONF + "archive_mode = off")
     server.start()
@@ -209,6 +223,21 @@ def a_node_that_removes_itself_waits_for_its_replacements(_):
         c.kill(3)
         c.servers.pop(3).discard()
         poll("the rows", lambda: c.value(1, "SELECT count(*) FROM two") == "100", 30)
+
+
+@long_test
+def the_only_replica_of_a_group_can_be_drained_and_removed(_):
+    with Cluster(3, init_options="data_groups => 2, replication_factor => 1") as c:
+        c.execute(1, "CREATE TABLE two AS SELECT generate_series(1, 100) AS id")
+        c.execute(1, "SELECT nodedb.place_table('two', 2)")
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [3])
+        c.execute(1, "SET statement_timeout = '30 s'; SELECT nodedb.drain_node(3)")
+        equal(c.value(1, "SELECT may_stop FROM nodedb.may_stop(3)"), "f")
+        equal(c.value(1, "SELECT count(*) FROM two"), "100")
+        c.execute(1, "SELECT nodedb.decommission_node(3)")
+        c.servers.pop(3).discard()
+        equal(c.value(1, "SELECT count(*) FROM two"), "100")
 
 
 @long_test

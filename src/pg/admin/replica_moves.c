@@ -439,6 +439,7 @@ void replica_moves_check_removal(NdNodeId node)
 	const NodeMember *member;
 	bool is_connected;
 	bool is_data_node;
+	bool keeps_all_data;
 	DataNodes nodes;
 
 	if (nodedb_shared == NULL)
@@ -450,6 +451,7 @@ void replica_moves_check_removal(NdNodeId node)
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	member = replica_status_member(node);
 	is_data_node = member != NULL && can_hold_replicas(member);
+	keeps_all_data = is_data_node && member->keep_all_data;
 	is_connected = replica_status_is_connected(node);
 	LWLockRelease(nodedb_shared->status_lock);
 	/* A connected node hands its replicas over before it leaves. */
@@ -461,6 +463,12 @@ void replica_moves_check_removal(NdNodeId node)
 							node, group),
 					 errdetail("The node is not connected, so its rows cannot be copied."),
 					 errhint("Start the node and try again. If it is lost, restore a backup.")));
+	if (keeps_all_data)
+		ereport(
+			WARNING,
+			(errmsg("node %u keeps all data, but gives up its replicas when it is removed", node),
+			 errdetail("Its standbys lose those rows too, and its backups and change streams end."),
+			 errhint("Make sure that another node has nodedb.keep_all_data.")));
 	nodes = count_data_nodes();
 	if (is_data_node && nodes.count > 1 && nodes.count <= replica_status_factor())
 		ereport(WARNING, (errmsg("the remaining nodes are too few for the replication factor of %u",

@@ -210,6 +210,15 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 									 "is missing\n  "
 									 "for clients: Strong reads and writes fail.\n  "
 									 "what to do: " MEMBERSHIP_LOST_LOG_HINT);
+	else if (restored && RecoveryInProgress() && replica_status_missing_group() != 0)
+		appendStringInfo(
+			&out,
+			"not in a cluster, with the tables of a former node: a restored backup or a "
+			"standby, in recovery, that LACKS DATA GROUPS, such as group %u\n  for clients: "
+			"Clients "
+			"can read only the tables of the groups that the node holds.\n  what to do: A standby "
+			"is complete only if it follows a member with nodedb.keep_all_data (docs/backup.md).",
+			replica_status_missing_group());
 	else if (restored && RecoveryInProgress())
 		appendStringInfoString(
 			&out, "not in a cluster, with the tables of a former node: a restored backup or a "

@@ -133,12 +133,11 @@ static void refuse_partial_node(void)
 	NdGroupId missing = replica_status_missing_group();
 
 	if (missing != 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("a node that lacks data groups cannot leave its cluster"),
-				 errdetail("This node does not have the rows of group %u.", missing),
-				 errhint("Set nodedb.keep_all_data on a member, and let that node leave when "
-						 "all its replicas are ready.")));
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("a node that lacks data groups cannot leave its cluster"),
+						errdetail("This node does not have the rows of group %u.", missing),
+						errhint("Choose a member to keep, and remove the other nodes. That member "
+								"then receives all groups, and can leave.")));
 }
 
 /* ---- functions for databases_run() ---- */
