@@ -349,7 +349,7 @@ def a_row_that_its_index_has_lost_is_not_duplicated(c):
     c.execute(1, "DROP TABLE lost")
 
 
-def lose_change_and_repair(c, table, change):
+def lose_change_and_repair(c, table, change, needs_reindex=False):
     c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int UNIQUE);"
                  f" INSERT INTO {table} SELECT i, i FROM generate_series(1, 100) i")
     with writes_are_lost(c, table):
@@ -357,6 +357,10 @@ def lose_change_and_repair(c, table, change):
         c.wait_caught_up()
         c.execute(ODD, "REINDEX TABLE " + table)
     a_round(c)
+    if needs_reindex:
+        poll("the report", lambda: "REINDEX" in c.value(ODD, "SELECT nodedb.status()"))
+        equal(is_ready(c, ODD), True)
+        c.execute(ODD, "REINDEX TABLE " + table)
     wait_repaired(c, ODD, table)
     same_everywhere(c, table)
     check_indexes(c, table)
@@ -364,8 +368,8 @@ def lose_change_and_repair(c, table, change):
 
 
 @test
-def a_deleted_row_that_returns_without_an_index_entry_is_removed(c):
-    lose_change_and_repair(c, "returned", "DELETE FROM returned WHERE id = 7")
+def a_deleted_row_that_returns_without_an_index_entry_is_found(c):
+    lose_change_and_repair(c, "returned", "DELETE FROM returned WHERE id = 7", needs_reindex=True)
 
 
 @long_test

@@ -175,11 +175,8 @@ extern bool passes_include(Relation rel);
  */
 extern bool passes_order_with_table(const CompareRange *range);
 
-/* key_check.c, for background_try(): check more pages of the table of this CompareRange. */
-extern bool key_check_continue(void *range);
-/* key_check.c: have the table's primary key rebuilt. Both raise 55P03 if the table stays busy. */
-extern void key_check_set_aside(Oid relid);
-extern void key_check_lock_briefly(Oid relid, LOCKMODE mode);
+/* key_check.c, for background_try(): check more pages of the table of this CompareFinding. */
+extern bool key_check_continue(void *finding);
 
 /* step.c */
 typedef enum StepKind

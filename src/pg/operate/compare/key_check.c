@@ -6,12 +6,13 @@
  * pages. The last range takes the remaining pages, up to a limit. The first page is random, so that
  * a table beyond that limit is covered over several rounds.
  *
- * Invariant: the check involves no other node, and changes no row. It sets an incomplete index aside
- * and requests another round, which then sees all rows.
+ * Invariant: the check only reports. Node copies may have spread a corrupt index to all nodes, so
+ * taking the index or the table out of service without a vote could stop the whole cluster.
  */
 #include "operate/compare/compare.h"
 
-#include "state/applier/aside_list.h"
+#include "shmem.h"
+#include "state/applier/index_aside.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
 #include "util/rights.h"
@@ -23,14 +24,11 @@
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
 #define PAGES_PER_RANGE 128
 #define PAGES_AT_END 8192
-/* The applier queues behind the request for the table lock, so the wait is short. */
-#define LOCK_TIMEOUT "500ms"
 
 /* The reader's progress in the current table. */
 static struct
@@ -142,47 +140,31 @@ static bool is_complete_so_far(Relation rel, const CompareRange *range)
 	return complete;
 }
 
-void key_check_lock_briefly(Oid relid, LOCKMODE mode)
+bool key_check_continue(void *finding)
 {
-	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
-							 GUC_ACTION_LOCAL, true, 0, false);
-	LockRelationOid(relid, mode);
-}
-
-void key_check_set_aside(Oid relid)
-{
-	Relation rel;
-
-	key_check_lock_briefly(relid, AccessExclusiveLock);
-	rel = table_open(relid, NoLock);
-	if (range_is_comparable(relid) && OidIsValid(pg_primary_key(rel)))
-	{
-		Relation index = index_open(pg_primary_key(rel), AccessShareLock);
-
-		if (!index_is_set_aside(index))
-			index_set_aside(index, "it does not match its table");
-		index_close(index, NoLock);
-	}
-	table_close(rel, NoLock);
-}
-
-bool key_check_continue(void *range)
-{
-	Relation rel = NULL;
+	MemoryContext context = CurrentMemoryContext;
+	CompareFinding report = *(CompareFinding *) finding;
+	bool complete = true;
 	Oid relid;
 
 	background_begin();
-	relid = range_table(range);
+	relid = range_table(&report.range);
 	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock) &&
-		range_table(range) == relid)
-		rel = table_open(relid, NoLock);
-	if (rel != NULL && !is_complete_so_far(rel, range))
+		range_table(&report.range) == relid)
 	{
-		aside_list_request_comparison(); /* which also is the retry if the table stays busy */
-		key_check_set_aside(relid);
-	}
-	if (rel != NULL)
+		Relation rel = table_open(relid, NoLock);
+
+		complete = is_complete_so_far(rel, &report.range);
 		table_close(rel, NoLock);
+	}
 	background_commit();
+	if (complete)
+		return true;
+	progress.pages_left = 0;
+	report.range.has_after = report.range.has_up_to = false;
+	report.damage = "its primary key does not find all rows, and needs REINDEX";
+	/* Equal digests of several nodes would put the blame on the coordinator. */
+	report.content.digest = nodedb_shared->self;
+	findings_difference(&report, 0, context);
 	return true;
 }

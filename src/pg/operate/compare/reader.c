@@ -154,7 +154,7 @@ static void read_range(uint64 turn)
 	range_read(rel, range, &k->found.content);
 	table_close(rel, AccessShareLock);
 	background_commit();
-	(void) background_try(key_check_continue, &k->found.range, loop_context);
+	(void) background_try(key_check_continue, &k->found, loop_context);
 	SpinLockAcquire(&s->lock);
 	s->read = k->found.content;
 	SpinLockRelease(&s->lock);

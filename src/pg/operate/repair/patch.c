@@ -20,7 +20,12 @@
 #include "util/hash_table.h"
 #include "util/rights.h"
 #include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "utils/guc.h"
 #include "utils/snapmgr.h"
+
+/* The applier queues behind this request for the table lock, so the wait is short. */
+#define LOCK_TIMEOUT "500ms"
 
 /* How many more rows with this digest this node had than the majority. */
 typedef struct Surplus
@@ -143,9 +148,9 @@ static void check_primary_key(Relation rel)
 		unindexed -= index_fetch_heap(by_key, slot);
 	}
 	if (unindexed != 0 || tid != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_INDEX_CORRUPTED),
-				 errmsg("index \"%s\" does not match its table", RelationGetRelationName(index))));
+		ereport(ERROR, (errcode(ERRCODE_INDEX_CORRUPTED),
+						errmsg("index \"%s\" does not match its table and needs REINDEX",
+							   RelationGetRelationName(index))));
 	index_endscan(by_key);
 	table_endscan(all);
 	ExecDropSingleTupleTableSlot(slot);
@@ -162,15 +167,23 @@ void repair__check_primary_key(Oid relid)
 	table_close(rel, AccessShareLock);
 }
 
-void repair__set_indexes_aside(Oid relid)
+static void lock_briefly(Oid relid, LOCKMODE mode)
+{
+	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
+							 GUC_ACTION_LOCAL, true, 0, false);
+	LockRelationOid(relid, mode);
+}
+
+void repair__set_indexes_aside(Oid relid, bool with_primary_key)
 {
 	Relation rel = open_table(relid);
-	List *indexes = list_delete_oid(RelationGetIndexList(rel), pg_primary_key(rel));
+	List *indexes = list_delete_oid(RelationGetIndexList(rel),
+									with_primary_key ? InvalidOid : pg_primary_key(rel));
 	ListCell *cell;
 
 	table_close(rel, NoLock);
 	if (indexes != NIL)
-		key_check_lock_briefly(relid, AccessExclusiveLock);
+		lock_briefly(relid, AccessExclusiveLock);
 	foreach (cell, indexes)
 	{
 		Relation index = try_relation_open(lfirst_oid(cell), AccessShareLock);
@@ -255,7 +268,7 @@ void repair__patch(Repair *repair, const Vote *vote, TableLayout layout)
 	count_surplus(&patch, vote);
 	/* The snapshot keeps these row versions in place, so the scan need not block the applier. */
 	(void) range_visit(rel, &vote->range, PG_UINT64_MAX, note_if_wrong, &patch, &unused);
-	key_check_lock_briefly(repair->relid, ExclusiveLock);
+	lock_briefly(repair->relid, ExclusiveLock);
 	changed = change_rows(rel, &patch, vote);
 	table_close(rel, NoLock);
 	repair->rows_changed += changed;

@@ -44,8 +44,8 @@ extern void repair__record(Repair *repair);
 extern TableLayout repair__layout(Oid relid);
 /* Raise an error if the table has a primary key that does not find all its rows. */
 extern void repair__check_primary_key(Oid relid);
-/* Have the table's other indexes rebuilt, because their entries may point to lost rows. */
-extern void repair__set_indexes_aside(Oid relid);
+/* Have the table's indexes rebuilt, because their entries may point to lost rows. */
+extern void repair__set_indexes_aside(Oid relid, bool with_primary_key);
 /* Whether an index of the table waits for its first rebuild. */
 extern bool repair__is_rebuilding_indexes(Oid relid);
 /*

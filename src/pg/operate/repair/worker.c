@@ -126,14 +126,13 @@ static void check_index(LocalWork *work)
 static void set_all_indexes_aside(LocalWork *work)
 {
 	(void) damage_note_mismatch(work->repair->relid);
-	key_check_set_aside(work->repair->relid);
-	repair__set_indexes_aside(work->repair->relid);
+	repair__set_indexes_aside(work->repair->relid, true);
 }
 
 static void advance_rebuilds(LocalWork *work)
 {
 	if (!work->repair->indexes_set_aside)
-		repair__set_indexes_aside(work->repair->relid);
+		repair__set_indexes_aside(work->repair->relid, false);
 	work->is_rebuilding = repair__is_rebuilding_indexes(work->repair->relid);
 }
 
@@ -270,6 +269,18 @@ static bool rebuild_indexes(Repair *repair)
 	return repair->error == NULL;
 }
 
+/* That is how a node reports rows that its primary key lacks (compare/key_check.c). */
+static bool has_unbounded_range(const Repair *repair)
+{
+	ListCell *cell;
+
+	foreach (cell, repair->ranges)
+		if (!((CompareRange *) lfirst(cell))->has_after &&
+			!((CompareRange *) lfirst(cell))->has_up_to)
+			return true;
+	return false;
+}
+
 static bool repair_table(Repair *repair)
 {
 	if (!OidIsValid(repair->relid))
@@ -286,7 +297,15 @@ static bool repair_table(Repair *repair)
 			if (!settle_range(repair, lfirst(cell)))
 				return false;
 		if (!damage_is_listed(repair->relid))
-			return true;
+		{
+			if (repair->index_checked || !has_unbounded_range(repair))
+				return true;
+			/* The votes count only if the primary key was complete before them. */
+			repair->index_checked = run_locally(check_index, &work);
+			if (repair->error != NULL)
+				return false;
+			continue;
+		}
 		/* The applier may have supplied a row of which only the index entry was missing. */
 		if (mismatches > 0 && !run_locally(check_index, &work) && repair->error == NULL)
 			continue;
@@ -306,7 +325,7 @@ static bool repair_table(Repair *repair)
 
 static bool repair_with_new_indexes(Repair *repair)
 {
-	if (!repair->has_corrupt_index ||
+	if (!repair->has_corrupt_index || !damage_is_listed(repair->relid) ||
 		!run_locally(set_all_indexes_aside, &(LocalWork){.repair = repair}))
 		return false;
 	repair->error = NULL;
