@@ -635,6 +635,25 @@ def a_writer_of_a_partition_does_not_deadlock_with_a_change_of_its_parent(c):
 
 
 @test
+def partitions_come_and_go_beside_a_writer_of_another_one(c):
+    with schema(c, "beside", "CREATE TABLE log (t int, d int) PARTITION BY LIST (d);"
+                " CREATE TABLE one PARTITION OF log FOR VALUES IN (1);"
+                " CREATE TABLE rest PARTITION OF log DEFAULT"):
+        for node in 1, 2:
+            with c.connect(1) as writer:
+                writer.execute("INSERT INTO beside.one VALUES (1, 1)")  # caches the bounds
+                writer.execute("BEGIN; INSERT INTO beside.one VALUES (2, 1)")
+                c.execute(node, "SET search_path = beside; SET lock_timeout = '10 s';"
+                          " CREATE TABLE two PARTITION OF log FOR VALUES IN (2);"
+                          " ALTER TABLE log DETACH PARTITION two;"
+                          " ALTER TABLE log ATTACH PARTITION two FOR VALUES IN (2); DROP TABLE two")
+                writer.execute("INSERT INTO beside.log VALUES (3, 2); DELETE FROM beside.rest;"
+                               " COMMIT")
+        equal(c.value(2, "SELECT sum(t) FROM beside.log"), "6")
+        c.execute(1, "DROP TABLE beside.log")
+
+
+@test
 def an_incompletely_restored_key_stops_writers(c):
     with schema(c, "mixed", SHOP + """; DROP TABLE item; CREATE TABLE city (id int PRIMARY KEY);
             ALTER TABLE firm ADD city int REFERENCES city""") as p:

@@ -27,6 +27,7 @@
 #include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "util/catalog_scan.h"
+#include "util/hash_partitions.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -75,13 +76,22 @@ add_named(DdlCommand *c, Oid classid, Oid objid)
 	c->named = lappend(c->named, object);
 }
 
+static void
+add_inheritors(DdlCommand *c, Oid relid)
+{
+	ListCell   *lc;
+
+	foreach(lc, find_all_inheritors(relid, NoLock, NULL))
+		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
+			c->relations = lappend_oid(c->relations, lfirst_oid(lc));
+}
+
 /* The table and all below it: partitions and children. */
 static void
 add_relation(DdlCommand *c, Oid relid)
 {
 	DdlScope	scope = ddl_relation_scope(relid);
 	char		relkind = get_rel_relkind(relid);
-	ListCell   *lc;
 
 	found(c, scope);
 	if (scope != DDL_CLUSTER)
@@ -100,9 +110,7 @@ add_relation(DdlCommand *c, Oid relid)
 		c->relations = lappend_oid(c->relations, relid);
 		return;
 	}
-	foreach(lc, find_all_inheritors(relid, NoLock, NULL))
-		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
-			c->relations = lappend_oid(c->relations, lfirst_oid(lc));
+	add_inheritors(c, relid);
 }
 
 /* false: there is no such relation here (yet). */
@@ -117,6 +125,28 @@ add_range(DdlCommand *c, RangeVar *rel)
 		return false;
 	}
 	add_relation(c, relid);
+	return true;
+}
+
+/*
+ * add_range() for a table that gains or loses a child. That changes no other child, except the default partition, and whoever reaches the children through
+ * the table has its lock and its key. Shards are the exception, because their global keys are checked together.
+ */
+static bool
+add_parent(DdlCommand *c, RangeVar *rel)
+{
+	Oid			relid = RangeVarGetRelid(rel, NoLock, true);
+	char		relkind = get_rel_relkind(relid);
+	Oid			default_partition = get_default_partition_oid(relid);
+
+	if ((relkind != RELKIND_RELATION && relkind != RELKIND_PARTITIONED_TABLE) || ddl_relation_scope(relid) != DDL_CLUSTER ||
+		hash_partition_column(relid) >= 0 || !cluster_runs_0_7())
+		return add_range(c, rel);
+	found(c, DDL_CLUSTER);
+	add_named(c, RelationRelationId, relid);
+	c->relations = lappend_oid(c->relations, relid);
+	if (OidIsValid(default_partition))
+		add_inheritors(c, default_partition);
 	return true;
 }
 
@@ -327,13 +357,16 @@ add_only_referenced(DdlCommand *c, Oid relid)
 static void
 add_foreign_key_partners(DdlCommand *c, Oid parent)
 {
+	List	   *lineage;
 	ListCell   *lc;
 
 	if (!OidIsValid(parent))
 		return;
+	lineage = lappend_oid(get_partition_ancestors(parent), parent);
 	foreach(lc, ddl_sharding_locks(parent))
 		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
-			c->partners = list_concat(c->partners, find_all_inheritors(lfirst_oid(lc), NoLock, NULL));
+			c->partners = list_member_oid(lineage, lfirst_oid(lc)) ? lappend_oid(c->partners, lfirst_oid(lc)) :
+				list_concat(c->partners, find_all_inheritors(lfirst_oid(lc), NoLock, NULL));
 }
 
 static void
@@ -376,7 +409,7 @@ add_linked_tables(DdlCommand *c, CreateStmt *stmt)
 	foreach(lc, stmt->inhRelations)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
-		(void) add_range(c, lfirst_node(RangeVar, lc));
+		(void) add_parent(c, lfirst_node(RangeVar, lc));
 		if (stmt->partbound != NULL)
 			add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 	}
@@ -556,9 +589,11 @@ classify_alter_table(DdlCommand *c)
 	AlterTableStmt *stmt = castNode(AlterTableStmt, c->stmt);
 	Oid			relid;
 	bool		only_place = true;
+	AlterTableCmd *first = stmt->cmds != NIL ? linitial_node(AlterTableCmd, stmt->cmds) : NULL;
+	bool		is_parent = first != NULL && (first->subtype == AT_AttachPartition || first->subtype == AT_DetachPartition);
 	ListCell   *lc;
 
-	if (!add_range(c, stmt->relation))
+	if (!(is_parent ? add_parent(c, stmt->relation) : add_range(c, stmt->relation)))
 		return;
 	by_found(c);
 	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
@@ -584,7 +619,7 @@ classify_alter_table(DdlCommand *c)
 		else if (cmd->subtype == AT_AddInherit || cmd->subtype == AT_DropInherit)
 		{
 			check_parent((RangeVar *) cmd->def, c->scope);
-			(void) add_range(c, (RangeVar *) cmd->def);
+			(void) add_parent(c, (RangeVar *) cmd->def);
 		}
 	}
 	if (stmt->objtype == OBJECT_TYPE && OidIsValid(get_rel_type_id(relid)))

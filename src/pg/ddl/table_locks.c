@@ -10,7 +10,7 @@
  *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
  * 3. A mode below SHARE is taken on all nodes only if PostgreSQL takes it on the table itself. The
  *    command then waits for each node's index builder or VACUUM before it has the schema lock.
- * 4. Most commands also lock a table's children, even if PostgreSQL does not. A child's user may need
+ * 4. Some commands also lock a table's children, even if PostgreSQL does not. A child's user may need
  *    the parent next, so a command gives up its locks if it deadlocks while it waits for a child.
  */
 #include "table_locks.h"
@@ -49,6 +49,9 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
+/* After so many repeated deadlocks on the same children, the next one has a victim as usual. */
+#define REPEATED_YIELDS_MAX 4
+
 /* ---- modes ---- */
 
 static bool is_partition_of(Oid relid, Oid top)
@@ -68,7 +71,7 @@ static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 {
 	const AlterTableCmd *first = linitial_node(AlterTableCmd, stmt->cmds);
 
-	/* Writers of the other partitions are excluded too, because their routing changes. */
+	/* The parent's writers are excluded too, because their routing changes. */
 	if (first->subtype == AT_AttachPartition)
 		return is_checked_by_attach(relid, stmt, (PartitionCmd *) first->def)
 				   ? AccessExclusiveLock
@@ -172,13 +175,15 @@ typedef struct Locking
 	List *first; /* tables that are locked before the command's own list */
 	LOCKMODE first_mode;
 	int failed_rounds;
+	List *yielded_at;  /* the children at which the command has given up its locks */
 	Oid awaited_child; /* the table that the command waits for with TABLE_LOCK_YIELD */
 	bool any;
 } Locking;
 
 static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
 {
-	bool yields = wait == TABLE_LOCK_QUEUE && cluster_runs_0_7() && has_superclass(relid);
+	bool yields = wait == TABLE_LOCK_QUEUE && locking->failed_rounds < REPEATED_YIELDS_MAX &&
+				  cluster_runs_0_7() && has_superclass(relid);
 	bool taken;
 
 	locking->awaited_child = yields ? relid : InvalidOid;
@@ -349,9 +354,11 @@ static bool has_yielded(void *arg, const ErrorData *error)
 /* This wait does not yield, so it reports a deadlock that the transaction's earlier locks cause. */
 static bool await_child_and_release(void *arg)
 {
-	const Locking *locking = arg;
+	Locking *locking = arg;
 	Oid child = locking->awaited_child;
 
+	locking->failed_rounds += list_member_oid(locking->yielded_at, child);
+	locking->yielded_at = lappend_oid(locking->yielded_at, child);
 	(void) table_locks_acquire(child, ddl_relation_lock_mode(locking->command, child),
 							   TABLE_LOCK_QUEUE);
 	return false;
