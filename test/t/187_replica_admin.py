@@ -167,6 +167,14 @@ def a_standby_that_lacks_a_group_says_so(c):
         with pq.Connection(server.dsn()) as session:
             report = session.value("SELECT nodedb.status()")
             equal("in recovery, that LACKS DATA GROUPS" in report, True, report)
+            equal(session.value("SELECT count(*) FROM three"), "100")
+            replicas.place(c, 3, [1, 2, 3])
+            lsn = c.value(4, "SELECT pg_current_wal_lsn()")
+            poll("the replay",
+                 lambda: session.value("SELECT pg_last_wal_replay_lsn() >= $1", lsn) == "t")
+            for read in ("TABLE three", "SELECT id FROM three WHERE id = 1",
+                         "COPY three TO '/dev/null'"):
+                fails("55000", session.execute, read)
     finally:
         server.discard()
 

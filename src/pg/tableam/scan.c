@@ -15,6 +15,7 @@
 #include "capture/readset.h"
 #include "state/member/damage.h"
 #include "state/replica/fetched_rows.h"
+#include "state/replica/move_state.h"
 #include "state/replica/resharded.h"
 #include "ddl/trust_checks.h"
 #include "state/applier/index_aside.h"
@@ -28,6 +29,7 @@ TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, str
 {
 	if (!(flags & SO_TYPE_ANALYZE))
 		damage_check_access(rel);
+	move_state_check_standby(rel);
 	resharded_check(RelationGetRelid(rel), snapshot);
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
 		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
@@ -93,6 +95,7 @@ static void check_duplicate_is_visible(Relation rel, TupleTableSlot *slot, Snaps
 struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 {
 	damage_check_access(rel);
+	move_state_check_standby(rel);
 	/* A subscription finds its rows without the planner, and skips a change whose row it misses. */
 	if (unlikely(IsLogicalWorker()))
 		index_aside_check_write(rel);

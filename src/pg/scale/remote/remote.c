@@ -543,10 +543,7 @@ pg_noreturn static void raise_no_replica(NdGroupId group, const PlaceSearch *sea
 static void wait_for_replica(NdGroupId group, PlaceSearch *search)
 {
 	if (nodedb_shared->self == 0 && membership_is_restored())
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("this server does not have the rows of data group %u", group),
-						errdetail("It is a backup or a standby of a node that lacked the group."),
-						errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
+		move_state_refuse_missing(group);
 	if (restored_part_is_awaited(group))
 		routes_raise_unavailable(group);
 	if (pg_atomic_read_u32(&nodedb_health->removed) != 0)

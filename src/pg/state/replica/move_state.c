@@ -9,6 +9,7 @@
 #include "util/catalog_scan.h"
 #include "util/latch_sleep.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_shseclabel.h"
@@ -16,6 +17,7 @@
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define LABEL_PROVIDER "nodedb"
@@ -120,9 +122,10 @@ static StoredPhase parse_label(const char *label)
 }
 
 /* This uses no index and no cache, because it also runs during authentication. */
-static void read_phases(StoredPhase *phases)
+static void read_phases(StoredPhase *phases, Snapshot snapshot)
 {
-	SysScanDesc scan = catalog_scan_all(SharedSecLabelRelationId);
+	SysScanDesc scan = systable_beginscan(table_open(SharedSecLabelRelationId, AccessShareLock),
+										  InvalidOid, false, snapshot, 0, NULL);
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
@@ -150,7 +153,7 @@ void move_state_restore(void)
 		return;
 	if (own_transaction)
 		StartTransactionCommand();
-	read_phases(phases);
+	read_phases(phases, NULL);
 	if (own_transaction)
 		CommitTransactionCommand();
 	MemoryContextSwitchTo(caller);
@@ -165,6 +168,38 @@ void move_state_restore(void)
 		publish_phase(group, phases[group]);
 	/* Recovery can change the labels, so each login to a standby reads them again. */
 	(void) pg_atomic_exchange_u32(&move_shared->restored, is_standby ? 0 : RESTORED);
+}
+
+void move_state_refuse_missing(NdGroupId group)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("this server does not have the rows of data group %u", group),
+					errdetail("It is a backup or a standby of a node that lacked the group."),
+					errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
+}
+
+static bool is_ready_under(NdGroupId group, Snapshot snapshot)
+{
+	StoredPhase phases[ENTRY_GROUPS_MAX + 1] = {0};
+
+	read_phases(phases, snapshot);
+	return phases[group].phase == MOVE_READY;
+}
+
+void move_state_check_standby(Relation rel)
+{
+	NdGroupId group;
+
+	if (move_shared == NULL || !ActiveSnapshotSet())
+		return;
+	/* After a promotion, the published phases are out of date until the next login. */
+	if (!GetActiveSnapshot()->takenDuringRecovery &&
+		(pg_atomic_read_u32(&move_shared->restored) == RESTORED || MyBackendType != B_BACKEND))
+		return;
+	group = replicas_table_group(rel);
+	if (group > 1 && group <= ENTRY_GROUPS_MAX &&
+		!(is_ready_under(group, GetActiveSnapshot()) && is_ready_under(group, NULL)))
+		move_state_refuse_missing(group);
 }
 
 void move_state_store(NdGroupId group, MovePhase phase, uint64 attempt)

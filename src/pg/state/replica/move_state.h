@@ -119,6 +119,12 @@ extern void move_shmem_init(void *at, bool found);
 
 /* Publish the stored phases, unless that has been done. Starts a transaction if there is none. */
 extern void move_state_restore(void);
+/*
+ * Recovery drops and loads rows without publishing a phase. So on a standby, raise an error unless the
+ * locked table's rows are complete now, and were so for the active snapshot.
+ */
+extern void move_state_check_standby(Relation rel);
+pg_noreturn extern void move_state_refuse_missing(NdGroupId group);
 /* Change a group's phase when the current transaction commits. */
 extern void move_state_store(NdGroupId group, MovePhase phase, uint64 attempt);
 
