@@ -85,6 +85,9 @@ def small_disk(c):
         c.join(i)
         c.wait_ready()
         yield i
+    except Exception:
+        c.show_logs()  # this node's log disappears with its disk
+        raise
     finally:
         c.servers.pop(i).discard()
         subprocess.run(["umount", place], check=False)

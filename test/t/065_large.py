@@ -171,11 +171,11 @@ def keys_references_and_deletions(c):
 # ---- memory ----
 
 class Peaks(threading.Thread):
-	"""The most private memory of any process of the cluster, in MB."""
+	"""The most private memory of any process of the cluster, in MB, and that process's title."""
 
 	def __init__(self, c):
 		super().__init__(daemon=True)
-		self.cluster, self.ending, self.most = c, False, 0
+		self.cluster, self.ending, self.most = c, False, (0, "")
 
 	def __enter__(self):
 		self.start()
@@ -191,8 +191,8 @@ class Peaks(threading.Thread):
 			for i in self.cluster:
 				for pid in self.cluster.servers[i].processes():
 					try:
-						with open("/proc/%d/status" % pid) as file:
-							self.most = max([self.most] + [int(line.split()[1]) / 1024 for line in file if line.startswith("RssAnon:")])
+						with open("/proc/%d/status" % pid) as file, open("/proc/%d/cmdline" % pid) as title:
+							self.most = max([self.most] + [(int(line.split()[1]) / 1024, title.read().strip("\0 ")) for line in file if line.startswith("RssAnon:")])
 					except OSError:
 						pass
 
@@ -208,7 +208,7 @@ def memory_does_not_grow_with_the_transaction(c):
 		peaks.append(most.most)
 	judged(c, "bounded")
 	# 28 MB more in the log
-	equal(peaks[1] < peaks[0] + 16, True, "peaks of %d and %d MB" % tuple(peaks))
+	equal(peaks[1][0] < peaks[0][0] + 16, True, "peaks in MB: %s" % peaks)
 
 
 main()
