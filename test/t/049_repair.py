@@ -359,6 +359,8 @@ def lose_change_and_repair(c, table, change, needs_reindex=False):
     a_round(c)
     if needs_reindex:
         poll("the report", lambda: "REINDEX" in c.value(ODD, "SELECT nodedb.status()"))
+        poll("the report in other databases", lambda: "in another database" in c.value(
+            ODD, "SELECT nodedb.status()", database="postgres"))
         equal(is_ready(c, ODD), True)
         c.execute(ODD, "REINDEX TABLE " + table)
     wait_repaired(c, ODD, table)

@@ -168,13 +168,17 @@ def a_standby_that_lacks_a_group_says_so(c):
             report = session.value("SELECT nodedb.status()")
             equal("in recovery, that LACKS DATA GROUPS" in report, True, report)
             equal(session.value("SELECT count(*) FROM three"), "100")
-            replicas.place(c, 3, [1, 2, 3])
-            lsn = c.value(4, "SELECT pg_current_wal_lsn()")
-            poll("the replay",
-                 lambda: session.value("SELECT pg_last_wal_replay_lsn() >= $1", lsn) == "t")
-            for read in ("TABLE three", "SELECT id FROM three WHERE id = 1",
-                         "COPY three TO '/dev/null'"):
-                fails("55000", session.execute, read)
+            session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT; SAVEPOINT s")
+            for holders in [1, 2, 3], [2, 3, 4]:
+                replicas.place(c, 3, holders)
+                lsn = c.value(4, "SELECT pg_current_wal_lsn()")
+                poll("the replay",
+                     lambda: session.value("SELECT pg_last_wal_replay_lsn() >= $1", lsn) == "t")
+                for read in ("TABLE three", "SELECT id FROM three WHERE id = 1",
+                             "COPY three TO '/dev/null'"):
+                    fails("55000", session.execute, read)
+                    session.execute("ROLLBACK TO s")
+            equal(session.value("COMMIT; SELECT count(*) FROM three"), "100")
     finally:
         server.discard()
 
@@ -187,7 +191,8 @@ def restore(source, server, *options):
     subprocess.run([os.path.join(BIN, "pg_basebackup"), "-d", source.dsn(), "-D", server.data,
                     "-c", "fast", "--no-sync", *mappings, *options], check=True, cwd="/",
                    **cluster.as_postgres())
-    server.configure(cluster.CONF + cluster.NODEDB_CONF + "archive_mode = off")
+    server.configure(cluster.CONF + cluster.NODEDB_CONF + "archive_mode = off\n"
+                     "hot_standby_feedback = on\nwal_receiver_status_interval = 1")
     server.start()
 
 

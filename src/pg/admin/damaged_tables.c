@@ -47,6 +47,10 @@ static void show_other_databases(StringInfo out)
 							 "nodedb.status() in that database.",
 							 quote_identifier(name));
 	}
+	if (ids == NIL && damage_differing_table_count() >
+						  pg_atomic_read_u32(&damage_repair_state()->differing_tables))
+		appendStringInfoString(out, "\nDIFFERS from the other nodes: tables in another database\n"
+									"  what to do: Call nodedb.status() in each database.");
 }
 
 void damaged_tables_show(void *out)

@@ -10,6 +10,7 @@
 #include "util/latch_sleep.h"
 
 #include "access/table.h"
+#include "access/transam.h"
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_shseclabel.h"
@@ -122,10 +123,9 @@ static StoredPhase parse_label(const char *label)
 }
 
 /* This uses no index and no cache, because it also runs during authentication. */
-static void read_phases(StoredPhase *phases, Snapshot snapshot)
+static void read_phases(StoredPhase *phases)
 {
-	SysScanDesc scan = systable_beginscan(table_open(SharedSecLabelRelationId, AccessShareLock),
-										  InvalidOid, false, snapshot, 0, NULL);
+	SysScanDesc scan = catalog_scan_all(SharedSecLabelRelationId);
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
@@ -153,7 +153,7 @@ void move_state_restore(void)
 		return;
 	if (own_transaction)
 		StartTransactionCommand();
-	read_phases(phases, NULL);
+	read_phases(phases);
 	if (own_transaction)
 		CommitTransactionCommand();
 	MemoryContextSwitchTo(caller);
@@ -178,12 +178,32 @@ void move_state_refuse_missing(NdGroupId group)
 					errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
 }
 
-static bool is_ready_under(NdGroupId group, Snapshot snapshot)
+static bool has_applied_since(HeapTupleHeader label, Snapshot snapshot)
 {
-	StoredPhase phases[ENTRY_GROUPS_MAX + 1] = {0};
+	TransactionId xmax = HeapTupleHeaderGetUpdateXid(label);
 
-	read_phases(phases, snapshot);
-	return phases[group].phase == MOVE_READY;
+	return TransactionIdDidCommit(HeapTupleHeaderGetXmin(label)) &&
+		   (!TransactionIdIsValid(xmax) || XidInMVCCSnapshot(xmax, snapshot) ||
+			!TransactionIdDidCommit(xmax));
+}
+
+/* Recovery keeps the labels that were deleted after the snapshot, or else cancels its transaction. */
+static bool has_been_ready_since(NdGroupId group, Snapshot snapshot)
+{
+	SysScanDesc scan = systable_beginscan(table_open(SharedSecLabelRelationId, AccessShareLock),
+										  InvalidOid, false, SnapshotAny, 0, NULL);
+	bool is_ready = true;
+	HeapTuple row;
+
+	while (is_ready && (row = systable_getnext(scan)) != NULL)
+	{
+		Form_pg_shseclabel form = (Form_pg_shseclabel) GETSTRUCT(row);
+
+		is_ready = form->classoid != SharedSecLabelRelationId || form->objoid != group ||
+				   !has_applied_since(row->t_data, snapshot);
+	}
+	catalog_scan_end(scan);
+	return is_ready;
 }
 
 void move_state_check_standby(Relation rel)
@@ -197,8 +217,7 @@ void move_state_check_standby(Relation rel)
 		(pg_atomic_read_u32(&move_shared->restored) == RESTORED || MyBackendType != B_BACKEND))
 		return;
 	group = replicas_table_group(rel);
-	if (group > 1 && group <= ENTRY_GROUPS_MAX &&
-		!(is_ready_under(group, GetActiveSnapshot()) && is_ready_under(group, NULL)))
+	if (group > 1 && !has_been_ready_since(group, GetActiveSnapshot()))
 		move_state_refuse_missing(group);
 }
 

@@ -121,7 +121,7 @@ extern void move_shmem_init(void *at, bool found);
 extern void move_state_restore(void);
 /*
  * Recovery drops and loads rows without publishing a phase. So on a standby, raise an error unless the
- * locked table's rows are complete now, and were so for the active snapshot.
+ * locked table's rows have been complete ever since the active snapshot was taken.
  */
 extern void move_state_check_standby(Relation rel);
 pg_noreturn extern void move_state_refuse_missing(NdGroupId group);
