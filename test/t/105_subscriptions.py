@@ -168,6 +168,32 @@ def large_transactions_are_sent_before_they_end(c):
 
 
 @long_test
+def a_streamed_transaction_does_not_outlive_earlier_local_rows(c):
+    """The apply worker and its parallel worker take turns."""
+    publish(c, "mixed")
+    c.execute(1, "CREATE TABLE own (n int); ALTER PUBLICATION mixed ADD TABLE own")
+    with Cluster(nodes=1, conf=LATE) as other:
+        other.execute(1, "CREATE TABLE mixed (n int)")
+        other.execute(1, "CREATE TABLE own (n int) USING heap")
+        subscribe(c, other, "mixed",
+                  "WITH (streaming = %s)" % ("parallel" if MAJOR >= 16 else "on"))
+        for table in "mixed", "own":
+            is_copied(other, table)
+        other.execute(1, "CHECKPOINT")
+        counts = "SELECT (SELECT count(*) FROM own), (SELECT count(*) FROM mixed)"
+        for local, replicated in [(1, 1000), (1000, 1)] * 2:
+            for table, rows in ("mixed", replicated), ("own", local), ("mixed", replicated):
+                c.execute(1, f"INSERT INTO {table} SELECT generate_series(1, {rows})")
+            poll("the rows", lambda: other.execute(1, counts) == c.execute(1, counts))
+            other.kill(1)
+            other.start(1)
+            other.wait_ready()
+            equal(other.execute(1, counts), c.execute(1, counts))
+        other.execute(1, "DROP SUBSCRIPTION mixed")
+    c.execute(1, "DROP TABLE mixed, own")
+
+
+@long_test
 def a_whole_cluster_is_published(c):
     """All tables but those that nodedb keeps for itself; and one that is copied a second time."""
     c.execute(1, "DROP TABLE IF EXISTS copied, crashed, finished, streamed;"

@@ -53,11 +53,6 @@ static bool is_table_worker(void)
 	return OidIsValid(MyLogicalRepWorker->relid);
 }
 
-static bool is_parallel_worker(void)
-{
-	return standby_is_worker("ParallelApplyWorkerMain");
-}
-
 /* The subscription can be renamed at any time. */
 static char *work_name(void)
 {
@@ -93,7 +88,7 @@ static void claim_stream(void)
 					 " WHERE subscription = $1 AND coalesce(relation::pg_catalog.oid, 0) = $2"
 					 " RETURNING stream, attempt, slot_attempt, lsn",
 					 ARGUMENTS(ARGUMENT_INT8(own.id), ARGUMENT_OID(MyLogicalRepWorker->relid),
-							   ARGUMENT_INT4(!is_parallel_worker()))) == 0)
+							   ARGUMENT_INT4(!subscription_worker_is_parallel()))) == 0)
 		standby_restart(WAS_REPLACED);
 	own.stream = subscription__number(0, 1);
 	attempt = subscription__number(0, 2);
@@ -115,7 +110,7 @@ static bool may_start(void)
 	runner.work = work_name();
 	if (!runner_poll(&runner, true))
 	{
-		if (is_table_worker() || is_parallel_worker())
+		if (is_table_worker() || subscription_worker_is_parallel())
 			standby_restart(WAS_REPLACED);
 		/* The poll must not bring back the row of a subscription that was just dropped. */
 		if (runner.term == 0 && writeset_has_ops() &&
@@ -157,7 +152,7 @@ static void start_worker(void)
 	phase = PHASE_WAITING;
 	subscription_is_local = false;
 	standby_wait(may_start);
-	if (own.id != 0 && !is_parallel_worker())
+	if (own.id != 0 && !subscription_worker_is_parallel())
 	{
 		standby_wait(resume_stream);
 		subscription__manage_slots(&own);

@@ -15,8 +15,8 @@
  * 2. Two attempts at one transaction update the same progress row. Either certification rejects
  *    one, or the second finds the LSN already recorded. That worker fails, and its successor starts
  *    after the transaction.
- * 3. A worker's earlier node-local writes are durable before a later LSN is proposed, because the
- *    publisher will not send them again.
+ * 3. The earlier node-local writes of all the subscription's workers are durable before a later LSN
+ *    is proposed, because the publisher will not send them again.
  */
 #include "subscription.h"
 
@@ -29,8 +29,10 @@
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "catalog/pg_replication_origin.h"
+#include "catalog/pg_subscription_rel.h"
 #include "catalog/pg_type_d.h"
 #include "executor/spi.h"
+#include "postmaster/bgworker.h"
 #include "replication/origin.h"
 #include "replication/worker_internal.h"
 #include "storage/lmgr.h"
@@ -138,6 +140,11 @@ static bool tracks_progress(void)
 		   OidIsValid(get_relname_relid("subscription_progress", nodedb_schema_oid()));
 }
 
+bool subscription_worker_is_parallel(void)
+{
+	return strcmp(MyBgworkerEntry->bgw_function_name, "ParallelApplyWorkerMain") == 0;
+}
+
 void subscription_pre_commit(void)
 {
 	XLogRecPtr lsn = replorigin_session_origin_lsn;
@@ -150,15 +157,20 @@ void subscription_pre_commit(void)
 	if (!writeset_has_ops())
 	{
 		is_flushed = false;
+		/* A table's worker cannot resume from an earlier state, because it has dropped its slot. */
+		if (subscription_worker_is_parallel() ||
+			MyLogicalRepWorker->relstate == SUBREL_STATE_SYNCDONE)
+			ForceSyncCommit();
 		return;
 	}
 	if (replorigin_session_origin == InvalidRepOriginId)
 		return;
-	if (!is_flushed)
-		XLogFlush(XactLastCommitEnd);
-	is_flushed = true;
 	/* For an initial copy, use the start position of its slot. */
 	if (lsn == InvalidXLogRecPtr)
 		lsn = replorigin_session_get_progress(false);
 	run_with_snapshot(record_progress, &lsn);
+	/* A parallel worker and the apply worker do not know what the other has left unflushed. */
+	if (!is_flushed || subscription_worker_is_parallel())
+		XLogFlush(XactLastRecEnd);
+	is_flushed = true;
 }

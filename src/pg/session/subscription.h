@@ -11,5 +11,7 @@ extern bool subscription_is_local;
 
 /* Call before the write set is closed. Returns at once except in a subscription worker. */
 extern void subscription_pre_commit(void);
+/* In a subscription's worker: whether it applies streamed transactions for the apply worker. */
+extern bool subscription_worker_is_parallel(void);
 
 #endif
