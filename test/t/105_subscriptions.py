@@ -92,6 +92,56 @@ def workers_end_behind_the_verdict(other):
     other.execute(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_subscription")
 
 
+def await_commit_of_copy(other, ended):
+    """A table's worker commits once before it begins to copy."""
+    def state():
+        return other.value(1, "SELECT srsubstate FROM pg_subscription_rel", consistency="local")
+
+    ended()
+    if state() == "i":
+        other.execute(1, "SELECT nodedb.continue_from('granted')", consistency="local")
+        poll("the copy", lambda: state() == "d")
+        ended()
+
+
+@long_test
+def a_crash_after_the_copy_loses_no_later_row(c):
+    publish(c, "gap")
+    c.execute(1, "INSERT INTO gap VALUES (1)")
+    with Cluster(nodes=1, conf=LATE) as other:
+        other.execute(1, "CREATE TABLE gap (n int)")
+        with workers_end_behind_the_verdict(other) as ended:
+            subscribe(c, other, "gap")
+            await_commit_of_copy(other, ended)
+            other.execute(1, "CHECKPOINT", consistency="local")
+            other.kill(1)
+            c.execute(1, "INSERT INTO gap VALUES (2)")
+            other.start(1)
+            other.wait_ready()
+        c.execute(1, "INSERT INTO gap VALUES (3)")
+        each_once(other, "gap", 3)
+    c.execute(1, "DROP TABLE gap")
+
+
+@long_test
+def the_local_half_of_an_interrupted_commit_is_applied_again(c):
+    publish(c, "half")
+    c.execute(1, "CREATE TABLE own (n int); ALTER PUBLICATION half ADD TABLE own")
+    insert = "INSERT INTO own VALUES ({0}); INSERT INTO half VALUES ({0})".format
+    with Cluster(nodes=1, conf=LATE) as other:
+        other.execute(1, "CREATE TABLE half (n int)")
+        other.execute(1, "CREATE TABLE own (n int) USING heap")
+        subscribe(c, other, "half", "WITH (copy_data = off, enabled = off)")
+        with workers_end_behind_the_verdict(other) as ended:
+            other.execute(1, "ALTER SUBSCRIPTION half ENABLE")
+            c.execute(1, insert(1))
+            ended()
+        c.execute(1, insert(2))
+        each_once(other, "half", 2)
+        equal(other.execute(1, "TABLE own ORDER BY n"), [("1",), ("2",)])
+    c.execute(1, "DROP TABLE half, own")
+
+
 @long_test
 def a_copy_beside_writers_has_what_the_slot_does_not_bring(c):
     publish(c, "copied")
@@ -135,7 +185,7 @@ def the_applier_finishes_for_a_worker(c):
         other.execute(1, "CREATE TABLE finished (n int)")
         with workers_end_behind_the_verdict(other) as ended:
             subscribe(c, other, "finished")
-            ended()
+            await_commit_of_copy(other, ended)
         is_copied(other, "finished")
         other.execute(1, "ALTER SUBSCRIPTION finished DISABLE")
         poll("the end of its worker", lambda: other.value(

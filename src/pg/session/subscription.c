@@ -17,9 +17,13 @@
  *    after the transaction.
  * 3. The earlier node-local writes of all the subscription's workers are durable before a later LSN
  *    is proposed, because the publisher will not send them again.
+ * 4. A table's worker replaces its slot only after a commit that conflicts with every earlier copy.
+ * 5. The applier restores only the replicated half of a transaction. If the subscription also has
+ *    node-local tables, its origin therefore stays, and it skips only the replicated tables.
  */
 #include "subscription.h"
 
+#include "scope.h"
 #include "session.h"
 #include "shmem.h"
 #include "capture/writeset.h"
@@ -59,7 +63,58 @@ static void execute(const char *query, int n, Oid *types, Datum *values, int exp
 
 /* ---- worker startup ---- */
 
-static void move_origin(XLogRecPtr lsn)
+/* Invariant 4. A read could miss a copy that this node has not applied, or that is still committing. */
+static void fence_earlier_copies(void)
+{
+	Oid types[] = {ROW_TYPES};
+	Datum values[] = {ROW_VALUES};
+
+	execute("INSERT INTO nodedb.subscription_progress AS p VALUES ($1, $2, $3, '0/0')"
+			" ON CONFLICT (node, subscription, relation) DO UPDATE SET lsn = p.lsn",
+			3, types, values, SPI_OK_INSERT);
+	execute("DELETE FROM nodedb.subscription_progress"
+			" WHERE node = $1 AND subscription = $2 AND relation = $3 AND lsn = '0/0'",
+			3, types, values, SPI_OK_DELETE);
+}
+
+/*
+ * Invariant 5. PostgreSQL skips a table's changes before the LSN at which its synchronization ended.
+ * Returns false if there is no local table, or if a trigger of one could repeat a replicated change.
+ */
+static bool skip_replicated_tables(XLogRecPtr lsn)
+{
+	Oid subid = MyLogicalRepWorker->subid;
+	uint64 count = internal_run(
+		"SELECT srrelid, EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgenabled IN ('A', 'R') "
+		"AND"
+		" (tgrelid = srrelid OR srrelid IN (SELECT pg_catalog.pg_partition_ancestors(tgrelid))))"
+		" FROM pg_catalog.pg_subscription_rel WHERE srsubid = $1",
+		ARGUMENTS(ARGUMENT_OID(subid)));
+	List *replicated = NIL;
+	ListCell *cell;
+	bool isnull;
+
+	for (uint64 i = 0; i < count; i++)
+	{
+		Oid relid = DatumGetObjectId(internal_value(i, 1, &isnull));
+
+		if (ddl_relation_scope(relid) == DDL_CLUSTER)
+			replicated = lappend_oid(replicated, relid);
+		else if (DatumGetBool(internal_value(i, 2, &isnull)))
+			return false;
+	}
+	if ((uint64) list_length(replicated) == count)
+		return false;
+	foreach (cell, replicated)
+		internal_run("UPDATE pg_catalog.pg_subscription_rel SET srsubstate = 's',"
+					 " srsublsn = greatest(srsublsn, $3)"
+					 " WHERE srsubid = $1 AND srrelid = $2 AND srsubstate IN ('s', 'r')",
+					 ARGUMENTS(ARGUMENT_OID(subid), ARGUMENT_OID(lfirst_oid(cell)),
+							   {PG_LSNOID, LSNGetDatum(lsn)}));
+	return true;
+}
+
+static void resume_after(XLogRecPtr lsn)
 {
 	char name[NAMEDATALEN];
 	RepOriginId origin;
@@ -73,7 +128,8 @@ static void move_origin(XLogRecPtr lsn)
 	if (origin == InvalidRepOriginId)
 		origin = replorigin_create(name);
 	LockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
-	if (replorigin_get_progress(origin, false) < lsn)
+	if (replorigin_get_progress(origin, false) < lsn &&
+		(OidIsValid(MyLogicalRepWorker->relid) || !skip_replicated_tables(lsn)))
 		replorigin_advance(origin, lsn, InvalidXLogRecPtr, false, true);
 	UnlockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
 }
@@ -84,6 +140,9 @@ static void restore_progress(void *arg)
 	Datum values[] = {ROW_VALUES};
 	bool isnull;
 
+	if (OidIsValid(MyLogicalRepWorker->relid) &&
+		ddl_relation_scope(MyLogicalRepWorker->relid) == DDL_CLUSTER)
+		fence_earlier_copies();
 	/* An earlier worker's last transaction may not be applied here yet. */
 	setting_save("nodedb.read_consistency", "strong");
 	execute("SELECT lsn FROM nodedb.subscription_progress"
@@ -92,7 +151,7 @@ static void restore_progress(void *arg)
 	if (SPI_processed == 0)
 		return;
 	session_note_local_write();
-	move_origin(DatumGetLSN(internal_value(0, 1, &isnull)));
+	resume_after(DatumGetLSN(internal_value(0, 1, &isnull)));
 	/* The initial copy is committed, so mark it as finished. */
 	if (OidIsValid(MyLogicalRepWorker->relid))
 		execute("UPDATE pg_catalog.pg_subscription_rel SET srsubstate = 'f', srsublsn = NULL"
@@ -151,7 +210,7 @@ void subscription_pre_commit(void)
 
 	if (likely(MyLogicalRepWorker == NULL) || !subscription_is_local || !tracks_progress())
 		return;
-	if (!progress_restored)
+	if (!progress_restored && !subscription_worker_is_parallel())
 		run_with_snapshot(restore_progress, NULL);
 	progress_restored = true;
 	if (!writeset_has_ops())

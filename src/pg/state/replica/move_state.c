@@ -175,7 +175,8 @@ void move_state_refuse_missing(NdGroupId group)
 	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 					errmsg("this server does not have the rows of data group %u", group),
 					errdetail("It is a backup or a standby of a node that lacked the group."),
-					errhint("Use a backup or a standby of a node with nodedb.keep_all_data.")));
+					errhint("Use a backup or a standby of a node with nodedb.keep_all_data. If the "
+							"node has just received the group, connect again.")));
 }
 
 static bool has_applied_since(HeapTupleHeader label, Snapshot snapshot)
