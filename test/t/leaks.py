@@ -10,9 +10,9 @@ Size = collections.namedtuple("Size", "pid megabytes files")
 
 
 def size(c, process):
-    """Private memory and open files of a process of node 1."""
-    pid = c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type = $1",
-                  "nodedb " + process)
+    """Private memory and open files of a process of node 1. Other databases' workers are brief."""
+    pid = c.value(1, "SELECT pid FROM pg_stat_activity WHERE backend_type = $1"
+                     " AND (datname IS NULL OR datname = current_database())", "nodedb " + process)
     with open("/proc/%s/status" % pid, encoding="utf-8") as file:
         memory = sum(int(line.split()[1]) for line in file if line.startswith("RssAnon"))
     return Size(pid, memory // 1024, len(os.listdir("/proc/%s/fd" % pid)))
