@@ -118,6 +118,8 @@ def a_crash_after_the_copy_loses_no_later_row(c):
             c.execute(1, "INSERT INTO gap VALUES (2)")
             other.start(1)
             other.wait_ready()
+        other.restart(1)  # nodedb's own workers have started with the stop event too
+        other.wait_ready()
         c.execute(1, "INSERT INTO gap VALUES (3)")
         each_once(other, "gap", 3)
     c.execute(1, "DROP TABLE gap")

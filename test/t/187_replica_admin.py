@@ -155,6 +155,7 @@ def a_backup_that_lacks_a_group_cannot_be_adopted(c):
             equal("LACKS DATA GROUPS" in session.value("SELECT nodedb.status()"), True)
     finally:
         server.discard()
+        shutil.rmtree(server.dir)
 
 
 @long_test
@@ -181,6 +182,7 @@ def a_standby_that_lacks_a_group_says_so(c):
             equal(session.value("COMMIT; SELECT count(*) FROM three"), "100")
     finally:
         server.discard()
+        shutil.rmtree(server.dir)
 
 
 def restore(source, server, *options):

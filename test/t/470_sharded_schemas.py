@@ -614,15 +614,15 @@ def a_writer_of_a_partition_does_not_deadlock_with_a_change_of_its_parent(c):
     def interleave(node, command, earlier="SELECT"):
         with c.connect(1) as writer, c.connect(node) as changer, \
                 concurrent.futures.ThreadPoolExecutor() as pool:
-            writer.execute("BEGIN; DELETE FROM direct.one")
-            changer.execute("SET search_path = direct; BEGIN; " + earlier)
+            writer.execute("BEGIN; DELETE FROM yields.one")
+            changer.execute("SET search_path = yields; BEGIN; " + earlier)
             command += "; COMMIT"
             change = pool.submit(changer.execute, command)
             poll("its wait", lambda: change.done() or c.execute(node, waiting, command))
-            writer.execute("INSERT INTO direct.log VALUES (1); COMMIT")
+            writer.execute("INSERT INTO yields.log VALUES (1); COMMIT")
             change.result()
 
-    with schema(c, "direct", "CREATE TABLE log (t int) PARTITION BY LIST (t);"
+    with schema(c, "yields", "CREATE TABLE log (t int) PARTITION BY LIST (t);"
                 " CREATE TABLE one PARTITION OF log FOR VALUES IN (1)"):
         for node in 1, 2:
             for command in ("CREATE TABLE two PARTITION OF log FOR VALUES IN (2)",
@@ -631,7 +631,7 @@ def a_writer_of_a_partition_does_not_deadlock_with_a_change_of_its_parent(c):
                             "DROP TABLE two", "ALTER TABLE ONLY log ALTER t SET DEFAULT 1"):
                 interleave(node, command)
             fails("40P01", interleave, node, "ALTER TABLE log ADD n int", "LOCK ONLY log")
-        c.execute(1, "DROP TABLE direct.log")
+        c.execute(1, "DROP TABLE yields.log")
 
 
 @test
