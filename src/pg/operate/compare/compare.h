@@ -220,6 +220,8 @@ extern bool step_take(CompareStep *s);
 extern bool range_is_comparable(Oid relid);
 /* range.c: the range's table, or InvalidOid if it does not exist or is not comparable. */
 extern Oid range_table(const CompareRange *range);
+/* The same, but locks the table in ACCESS SHARE mode. Returns InvalidOid if that would wait. */
+extern Oid range_try_lock_table(const CompareRange *range);
 /* Summarize the range under the active snapshot. The table must be locked. Can raise errors. */
 extern void range_read(Relation rel, const CompareRange *range, CompareContent *out);
 /*

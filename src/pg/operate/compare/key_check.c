@@ -23,7 +23,6 @@
 #include "common/pg_prng.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
-#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
@@ -148,9 +147,8 @@ bool key_check_continue(void *finding)
 	Oid relid;
 
 	background_begin();
-	relid = range_table(&report.range);
-	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock) &&
-		range_table(&report.range) == relid)
+	relid = range_try_lock_table(&report.range);
+	if (OidIsValid(relid))
 	{
 		Relation rel = table_open(relid, NoLock);
 

@@ -18,8 +18,6 @@
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
-#include "storage/lmgr.h"
-
 /* The node that compares a group, or 0 if the group has no majority. */
 static NdNodeId coordinator_of(NdGroupId group)
 {
@@ -63,11 +61,10 @@ bool passes_include(Relation rel)
 
 bool passes_order_with_table(const CompareRange *range)
 {
-	Oid relid = range_table(range);
+	Oid relid = range_try_lock_table(range);
 	NdGroupId group;
 
-	if (!OidIsValid(relid) || !ConditionalLockRelationOid(relid, AccessShareLock) ||
-		range_table(range) != relid)
+	if (!OidIsValid(relid))
 		return false;
 	group = placement_group(relid);
 	if (replicas_group_is_remote(group) || replica_status_is_unavailable(group))

@@ -32,6 +32,7 @@
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -81,6 +82,15 @@ Oid range_table(const CompareRange *range)
 
 	/* The name may belong to a view, a partitioned table or a local table by now. */
 	return OidIsValid(relid) && range_is_comparable(relid) ? relid : InvalidOid;
+}
+
+Oid range_try_lock_table(const CompareRange *range)
+{
+	Oid relid = range_table(range);
+
+	if (!OidIsValid(relid) || !ConditionalLockRelationOid(relid, AccessShareLock))
+		return InvalidOid;
+	return range_table(range) == relid ? relid : InvalidOid;
 }
 
 /* Hash the pages in order. An absent page represents zeros, and is absent on every node. */

@@ -29,7 +29,6 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/ipc.h"
-#include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
@@ -108,12 +107,9 @@ static bool read_row(Kept *k)
 
 Relation reader_claim_turn(uint64 turn, const CompareRange *range)
 {
-	Oid relid = range_table(range);
-	Relation rel = NULL;
+	Oid relid = range_try_lock_table(range);
+	Relation rel = OidIsValid(relid) ? try_relation_open(relid, NoLock) : NULL;
 
-	if (OidIsValid(relid) && ConditionalLockRelationOid(relid, AccessShareLock) &&
-		range_table(range) == relid)
-		rel = try_relation_open(relid, NoLock);
 	/* The process that waits for the snapshot writes 0 before it lets commits continue. */
 	if (rel == NULL || pg_atomic_read_u64(&compare_state()->turn) != turn)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
