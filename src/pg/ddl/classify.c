@@ -129,8 +129,8 @@ add_range(DdlCommand *c, RangeVar *rel)
 }
 
 /*
- * add_range() for a table that gains or loses a child. That changes no other child, except the default partition, and whoever reaches the children through
- * the table has its lock and its key. Shards are the exception, because their global keys are checked together.
+ * add_range() for a table that gains or loses a child. That changes no other child, except the default partition, and a transaction that reaches the children through
+ * the table holds its lock and its certification key. Shards are the exception, because their global keys are checked together.
  */
 static bool
 add_parent(DdlCommand *c, RangeVar *rel)

@@ -179,6 +179,7 @@ void move_state_refuse_missing(NdGroupId group)
 							"node has just received the group, connect again.")));
 }
 
+/* Whether the label is committed, and was not deleted before the snapshot. */
 static bool has_applied_since(HeapTupleHeader label, Snapshot snapshot)
 {
 	TransactionId xmax = HeapTupleHeaderGetUpdateXid(label);
