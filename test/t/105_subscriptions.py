@@ -145,6 +145,33 @@ def the_local_half_of_an_interrupted_commit_is_applied_again(c):
 
 
 @long_test
+def a_trigger_cannot_connect_local_and_replicated_tables(c):
+    """After a crash, the publisher could not supply the local half of such a commit alone."""
+    with Cluster(nodes=1, conf=LATE) as other:
+        for table, local in (("outward", "outward_log"), ("inward", "inward")):
+            publish(c, table)
+            for name in (table, table + "_log"):
+                other.execute(1, "CREATE TABLE %s (n int) USING %s"
+                              % (name, "heap" if name == local else "nodedb"))
+            for sql in ("CREATE FUNCTION {0}() RETURNS trigger LANGUAGE plpgsql AS"
+                        " 'BEGIN INSERT INTO public.{0}_log VALUES (NEW.n); RETURN NEW; END'",
+                        "CREATE TRIGGER t AFTER INSERT ON {0} FOR EACH ROW EXECUTE FUNCTION {0}()",
+                        "ALTER TABLE {0} ENABLE REPLICA TRIGGER t"):
+                other.execute(1, sql.format(table))
+            subscribe(c, other, table, "WITH (copy_data = off, disable_on_error)")
+            c.execute(1, "INSERT INTO %s VALUES (1)" % table)
+            poll("the error",
+                 lambda: other.value(1, "SELECT subenabled FROM pg_subscription") == "f")
+            equal('cannot change local table "%s"' % local in other.log(1), True)
+            other.execute(1, "ALTER TABLE %s_log SET ACCESS METHOD %s"
+                          % (table, "heap" if table == local else "nodedb"))
+            other.execute(1, "ALTER SUBSCRIPTION %s ENABLE" % table)
+            each_once(other, table, 1)
+            equal(other.execute(1, "TABLE %s_log" % table), [("1",)])
+            c.execute(1, "DROP TABLE " + table)
+
+
+@long_test
 def a_copy_beside_writers_has_what_the_slot_does_not_bring(c):
     publish(c, "copied")
     with Cluster(nodes=1) as other, Writer(c, "copied") as writer:

@@ -265,4 +265,7 @@ void subscription_at_xact(XactEvent event)
 		handled_lsn = Max(handled_lsn, current_lsn());
 		phase = PHASE_STARTED;
 	}
+	/* In PostgreSQL 15, the worker's next commit would advance the origin past a failed commit. */
+	if (event == XACT_EVENT_ABORT && MyLogicalRepWorker != NULL)
+		replorigin_session_origin_lsn = InvalidXLogRecPtr;
 }

@@ -20,6 +20,7 @@
  * 4. A table's worker replaces its slot only after a commit that conflicts with every earlier copy.
  * 5. The applier restores only the replicated half of a transaction. If the subscription also has
  *    node-local tables, its origin therefore stays, and it skips only the replicated tables.
+ *    A transaction is refused if that might not repeat exactly its node-local half.
  */
 #include "subscription.h"
 
@@ -40,6 +41,7 @@
 #include "replication/origin.h"
 #include "replication/worker_internal.h"
 #include "storage/lmgr.h"
+#include "storage/sinval.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_lsn.h"
 #include "utils/snapmgr.h"
@@ -48,6 +50,7 @@ bool subscription_is_local = true;
 
 static bool progress_restored = false; /* the origin has been advanced to the recorded LSN */
 static bool is_flushed = true;		   /* no node-local commit since the last flush */
+static Oid changed_local_table;		   /* one that the committing transaction has changed */
 
 /* The key of this worker's row. Relation 0 denotes the subscription's apply worker. */
 #define ROW_TYPES INT8OID, OIDOID, OIDOID
@@ -59,6 +62,33 @@ static void execute(const char *query, int n, Oid *types, Datum *values, int exp
 {
 	if (SPI_execute_with_args(query, n, types, values, NULL, false, 0) != expected)
 		elog(ERROR, "nodedb: could not follow the progress of a subscription");
+}
+
+/*
+ * The subscription's replicated tables, if skipping them leaves exactly the node-local half of a
+ * transaction. Returns NIL if there is no such half, or if a trigger might write to the other half.
+ */
+static List *list_skippable_tables(void)
+{
+	List *replicated = NIL;
+	uint64 count = internal_run(
+		"SELECT srrelid, srrelid IN (SELECT coalesce(relid::oid, tgrelid)"
+		" FROM pg_catalog.pg_trigger LEFT JOIN pg_catalog.pg_partition_ancestors(tgrelid) ON true"
+		" WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal)"
+		" FROM pg_catalog.pg_subscription_rel WHERE srsubid = $1",
+		ARGUMENTS(ARGUMENT_OID(MyLogicalRepWorker->subid)));
+	bool isnull;
+
+	for (uint64 i = 0; i < count; i++)
+	{
+		Oid relid = DatumGetObjectId(internal_value(i, 1, &isnull));
+
+		if (DatumGetBool(internal_value(i, 2, &isnull)))
+			return NIL;
+		if (ddl_relation_scope(relid) == DDL_CLUSTER)
+			replicated = lappend_oid(replicated, relid);
+	}
+	return (uint64) list_length(replicated) == count ? NIL : replicated;
 }
 
 /* ---- worker startup ---- */
@@ -77,41 +107,20 @@ static void fence_earlier_copies(void)
 			3, types, values, SPI_OK_DELETE);
 }
 
-/*
- * Invariant 5. PostgreSQL skips a table's changes before the LSN at which its synchronization ended.
- * Returns false if there is no local table, or if a trigger of one could repeat a replicated change.
- */
+/* Invariant 5. PostgreSQL skips a table's changes before the LSN where its synchronization ended. */
 static bool skip_replicated_tables(XLogRecPtr lsn)
 {
 	Oid subid = MyLogicalRepWorker->subid;
-	uint64 count = internal_run(
-		"SELECT srrelid, EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgenabled IN ('A', 'R') "
-		"AND"
-		" (tgrelid = srrelid OR srrelid IN (SELECT pg_catalog.pg_partition_ancestors(tgrelid))))"
-		" FROM pg_catalog.pg_subscription_rel WHERE srsubid = $1",
-		ARGUMENTS(ARGUMENT_OID(subid)));
-	List *replicated = NIL;
+	List *replicated = list_skippable_tables();
 	ListCell *cell;
-	bool isnull;
 
-	for (uint64 i = 0; i < count; i++)
-	{
-		Oid relid = DatumGetObjectId(internal_value(i, 1, &isnull));
-
-		if (ddl_relation_scope(relid) == DDL_CLUSTER)
-			replicated = lappend_oid(replicated, relid);
-		else if (DatumGetBool(internal_value(i, 2, &isnull)))
-			return false;
-	}
-	if ((uint64) list_length(replicated) == count)
-		return false;
 	foreach (cell, replicated)
 		internal_run("UPDATE pg_catalog.pg_subscription_rel SET srsubstate = 's',"
 					 " srsublsn = greatest(srsublsn, $3)"
 					 " WHERE srsubid = $1 AND srrelid = $2 AND srsubstate IN ('s', 'r')",
 					 ARGUMENTS(ARGUMENT_OID(subid), ARGUMENT_OID(lfirst_oid(cell)),
 							   {PG_LSNOID, LSNGetDatum(lsn)}));
-	return true;
+	return replicated != NIL;
 }
 
 static void resume_after(XLogRecPtr lsn)
@@ -182,6 +191,31 @@ static void record_progress(void *arg)
 			 errhint("No action is needed. The next worker will start after this transaction.")));
 }
 
+/* Invariant 5. The result stays valid until a catalog changes. */
+static void check_local_half(void *table_name)
+{
+	static uint64 checked_at = PG_UINT64_MAX;
+	uint64 now = SharedInvalidMessageCounter;
+
+	if (checked_at != now && list_skippable_tables() == NIL)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("subscription cannot change local table \"%s\" together with replicated tables",
+					(const char *) table_name),
+			 errdetail("Because triggers or functions are involved, the local changes could not "
+					   "be repeated after a crash."),
+			 errhint("Give a trigger's target the access method of the subscribed tables, or "
+					 "disable the replica triggers. The subscription can then continue.")));
+	checked_at = now;
+}
+
+void subscription_note_local_change(Oid relid)
+{
+	if (MyLogicalRepWorker != NULL && get_rel_namespace(relid) != nodedb_schema_oid())
+		changed_local_table = relid;
+}
+
 /* There is no enclosing statement that would provide a snapshot. */
 static void run_with_snapshot(void (*run)(void *arg), void *arg)
 {
@@ -207,8 +241,14 @@ bool subscription_worker_is_parallel(void)
 void subscription_pre_commit(void)
 {
 	XLogRecPtr lsn = replorigin_session_origin_lsn;
+	Oid local_table = changed_local_table;
 
-	if (likely(MyLogicalRepWorker == NULL) || !subscription_is_local || !tracks_progress())
+	if (likely(MyLogicalRepWorker == NULL))
+		return;
+	changed_local_table = InvalidOid;
+	if (OidIsValid(local_table) && writeset_has_ops())
+		run_with_snapshot(check_local_half, get_rel_name(local_table));
+	if (!subscription_is_local || !tracks_progress())
 		return;
 	if (!progress_restored && !subscription_worker_is_parallel())
 		run_with_snapshot(restore_progress, NULL);

@@ -11,6 +11,9 @@ extern bool subscription_is_local;
 
 /* Call before the write set is closed. Returns at once except in a subscription worker. */
 extern void subscription_pre_commit(void);
+
+/* The committing transaction has changed this permanent node-local table. */
+extern void subscription_note_local_change(Oid relid);
 /* In a subscription's worker: whether it applies streamed transactions for the apply worker. */
 extern bool subscription_worker_is_parallel(void);
 

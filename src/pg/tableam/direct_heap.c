@@ -32,6 +32,7 @@
 #include "ddl/truncate.h"
 #include "session/local_writers.h"
 #include "session/session.h"
+#include "session/subscription.h"
 #include "scale/keys/keys.h"
 #include "transaction_end.h"
 #include "util/own_table.h"
@@ -204,6 +205,8 @@ static void capture_table(Oid relid, bool also_through_am)
 	{
 		if (form.relpersistence == RELPERSISTENCE_PERMANENT)
 			session_note_local_write();
+		if (form.relpersistence == RELPERSISTENCE_PERMANENT && form.relkind == RELKIND_RELATION)
+			subscription_note_local_change(relid);
 		if (form.relpersistence != RELPERSISTENCE_TEMP && form.relkind != RELKIND_TOASTVALUE)
 			local_writers_note_change();
 		return;
