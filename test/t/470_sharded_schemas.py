@@ -497,6 +497,26 @@ def an_index_can_name_the_default_tablespace(c):
 
 
 @test
+def alter_index_reaches_the_shards(c):
+    of_parts = ("SELECT DISTINCT reloptions, reltablespace <> 0"
+                " FROM pg_partition_tree('retuned.by_n') JOIN pg_class ON oid = relid")
+    with schema(c, "retuned", "CREATE TABLE item (t int, n int)") as p:
+        p.shard("item")
+        p.sharded.execute("SET allow_in_place_tablespaces = on")
+        p.sharded.execute("CREATE TABLESPACE roomy LOCATION ''")
+        for unique in "", "UNIQUE":
+            p.run(f"CREATE {unique} INDEX by_n ON item (n) WITH (deduplicate_items = off)",
+                  "ALTER INDEX by_n SET (fillfactor = 60), RESET (deduplicate_items)",
+                  "ALTER INDEX by_n SET TABLESPACE roomy", LISTINGS[1])
+            p.fail("22023", "ALTER INDEX by_n SET (fillfactor = 1)")
+            equal(sorted(c.execute(node, of_parts) for node in c),
+                  [[("{fillfactor=60}", moved)] for moved in "ft"])
+            equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [])
+            p.run("DROP INDEX by_n")
+        p.sharded.execute("DROP TABLESPACE roomy")
+
+
+@test
 def a_tablespace_need_not_exist_on_other_nodes(c):
     with schema(c, "lone", "CREATE TABLE item (t int, n int); CREATE TABLE flat (n int)") as p:
         p.shard("item")

@@ -195,6 +195,18 @@ get_rel_toast(Oid relid)
 	return toast;
 }
 
+void
+ddl_shards_set_options(Oid relid, Datum options)
+{
+	Relation	catalog = table_open(RelationRelationId, RowExclusiveLock);
+	HeapTuple	tuple = class_row(relid);
+
+	set_options(&tuple, catalog, options);
+	CatalogTupleUpdate(catalog, &tuple->t_self, tuple);
+	table_close(catalog, RowExclusiveLock);
+	CommandCounterIncrement();
+}
+
 Datum
 ddl_shards_options(Oid relid)
 {

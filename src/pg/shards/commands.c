@@ -14,6 +14,7 @@
 #include "shard_tree.h"
 #include "shards.h"
 
+#include "access/reloptions.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
@@ -70,13 +71,18 @@ static bool is_sharded(Oid relid)
 
 /* ---- ALTER TABLE ---- */
 
+static bool changes_options(const AlterTableCmd *cmd)
+{
+	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
+}
+
 static bool is_replaced(const AlterTableCmd *cmd)
 {
 	const Constraint *constraint = (Constraint *) cmd->def;
 
 	if (cmd->subtype == AT_AddConstraint)
 		return constraint->contype == CONSTR_EXCLUSION || constraint->indexname != NULL;
-	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
+	return changes_options(cmd);
 }
 
 static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, Oid shard)
@@ -164,6 +170,46 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	run_instead(call, (Node *) &rest, call->context);
 	foreach (cell, for_shards)
 		alter_shards(call, relid, lfirst(cell), mode);
+	return true;
+}
+
+/* The table's index keeps the options too, for dumps and for new shards. */
+static bool alter_index(const UtilityCall *call, AlterTableStmt *stmt)
+{
+	AlterTableStmt rest = *stmt;
+	List *for_shards = NIL;
+	LOCKMODE mode;
+	Oid index;
+	ListCell *cell;
+
+	rest.cmds = NIL;
+	foreach (cell, stmt->cmds)
+	{
+		AlterTableCmd *cmd = lfirst(cell);
+
+		if (changes_options(cmd) || cmd->subtype == AT_SetTableSpace)
+			for_shards = lappend(for_shards, cmd);
+		if (!changes_options(cmd))
+			rest.cmds = lappend(rest.cmds, cmd);
+	}
+	if (for_shards == NIL ||
+		!is_sharded(IndexGetRelation(RangeVarGetRelid(stmt->relation, NoLock, true), true)))
+		return false;
+	mode = AlterTableGetLockLevel(stmt->cmds);
+	index = AlterTableLookupRelation(stmt, mode);
+	if (find_inheritance_children(index, mode) == NIL)
+		return false; /* nothing would validate the options */
+	run_instead(call, (Node *) &rest, call->context);
+	foreach (cell, for_shards)
+	{
+		const AlterTableCmd *cmd = lfirst(cell);
+
+		alter_shards(call, index, cmd, mode);
+		if (changes_options(cmd))
+			ddl_shards_set_options(index, transformRelOptions(ddl_shards_options(index),
+															  (List *) cmd->def, NULL, NULL, false,
+															  cmd->subtype == AT_ResetRelOptions));
+	}
 	return true;
 }
 
@@ -322,7 +368,8 @@ void shard_commands_utility(UtilityCall *call)
 
 	hidden_keys_free_names(stmt);
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
-		is_done = attach_index((AlterTableStmt *) stmt);
+		is_done =
+			attach_index((AlterTableStmt *) stmt) || alter_index(call, (AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterTableStmt))
 		is_done = attach_hash_partition(call, (AlterTableStmt *) stmt) ||
 				  alter_table(call, (AlterTableStmt *) stmt);

@@ -67,6 +67,8 @@ extern Oid	ddl_shards_to_partitioned(Oid relid, const Dimensions *key);
 extern Oid	ddl_shards_make_heap(Oid relid, Oid options_of);
 /* The options of a table or of its TOAST table, as pg_class has them; 0: none. */
 extern Datum ddl_shards_options(Oid relid);
+/* Replaces a relation's options without validating them. The lock of ALTER ... SET is enough. */
+extern void ddl_shards_set_options(Oid relid, Datum options);
 /* The reverse: a partitioned table without partitions takes over the rows of `heap`; its indexes are there and empty. */
 extern void ddl_shards_to_plain(Oid relid, Oid heap);
 /* Oids of a table's indexes. */
