@@ -40,6 +40,7 @@ PAUSE_SECONDS = 0.1  # after each transaction
 SESSION_TRANSACTIONS = 100  # so that the clients also use the nodes that have returned
 LONGEST_PAUSE_SECONDS = 30
 HEALING_SECONDS = 300
+WINDOW_KEYS = 500000  # CERTIFIER_KEYS_MAX
 LOST_CONNECTION = ("08", "57P01", "57P02")
 ALL_TENANTS = "SELECT count(*), sum(balance) FROM account"
 ONE_TENANT = ("SELECT balance - coalesce(sum(amount), 0) FROM account"
@@ -241,6 +242,18 @@ def run_events(c, sizes):
             sizes[process].append(size(c, process))
 
 
+def fill_certifiers(c):
+    """The clients would take hours to fill the windows, whose growth would look like a leak."""
+    names = ["key%d" % i for i in range(10)]
+    rows = 500 * len(GROUPS)  # within nodedb.bulk_keys
+    make(c, "CREATE TABLE filler (tenant int, %s)"
+         % ", ".join(f"{name} int DEFAULT 0, UNIQUE (tenant, {name})" for name in names),
+         "SELECT nodedb.create_distributed_table('filler', 'tenant', colocate_with => 'account')")
+    for first in range(0, WINDOW_KEYS * len(GROUPS) // len(names), rows):
+        c.execute(1, f"INSERT INTO filler SELECT generate_series({first + 1}, {first + rows})")
+    make(c, "DROP TABLE filler")
+
+
 def check_pushdown(c):
     for queries in ([ALL_TENANTS], [ONE_TENANT % tenant for tenant in range(TENANTS)]):
         plans = [line for sql in queries for line, in c.execute(1, "EXPLAIN " + sql)]
@@ -275,6 +288,8 @@ def nodes_come_and_go(c):
          "SELECT nodedb.create_distributed_table('account', 'tenant', %d)" % len(GROUPS),
          "SELECT nodedb.create_distributed_table('entry', 'tenant', colocate_with => 'account')",
          "INSERT INTO account SELECT generate_series(0, %d), 0" % (TENANTS - 1))
+    if SECONDS >= FULL_SECONDS:
+        fill_certifiers(c)
     clients = [Client(number) for number in range(CLIENTS)]
     sizes = collections.defaultdict(list)
     for client in clients:

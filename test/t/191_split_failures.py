@@ -226,6 +226,8 @@ def both_groups_are_recovered_on_a_replica_that_missed_the_split(c):
     for node in (4, 5):
         c.kill(node)
     c.start(3)
+    poll("its connection", lambda: c.value(
+        1, "SELECT connected FROM nodedb.nodes WHERE node_id = 3", consistency="local") == "t")
     poll("the loss", lambda: metric(c, 1, "nodedb_unavailable_groups") == 2, SECONDS)
     for group in (2, new):
         c.execute(1, "SELECT nodedb.recover_group($1)", group)
