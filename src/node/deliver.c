@@ -403,7 +403,8 @@ bool node__deliver(NodeGroup *g)
 		return false;
 	if (g->delivered < limit)
 		limit = node__cleared(g, limit);
-	while (status == ND_OK && n->failed == ND_OK && g->stopped == NULL && g->delivered < limit && count < NODE_DELIVER_MAX)
+	while (status == ND_OK && n->failed == ND_OK && g->stopped == NULL && g->delivered < limit && count < NODE_DELIVER_MAX &&
+		   n->delivered_bytes < NODE_DELIVER_BYTES)
 	{
 		RaftEntry	batch[DELIVER_BATCH];
 		uint64_t	hi = limit - g->delivered > DELIVER_BATCH ? g->delivered + DELIVER_BATCH : limit;
@@ -418,6 +419,8 @@ bool node__deliver(NodeGroup *g)
 			{
 				status = deliver_one(g, &batch[i]);
 				count += status == ND_OK;
+				if (status == ND_OK && batch[i].payload != NULL)
+					n->delivered_bytes += batch[i].payload->len;
 			}
 			nd_blob_unref(batch[i].payload);
 		}

@@ -436,7 +436,8 @@ bool node_work(Node *n)
 {
 	bool		more = true;
 
-	for (int round = 0; more && round < WORK_ROUNDS && n->failed == ND_OK; round++)
+	n->delivered_bytes = 0;
+	for (int round = 0; more && round < WORK_ROUNDS && n->delivered_bytes < NODE_DELIVER_BYTES && n->failed == ND_OK; round++)
 	{
 		more = node__flush_poll(n);
 		n->turn++;

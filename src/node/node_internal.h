@@ -66,6 +66,7 @@
 #define NODE_ENTRY_OVERHEAD 64			/* what an entry takes in the log beside its payload, at most */
 #define NODE_UNDURABLE_BYTES_MAX (128u << 20)
 #define NODE_DELIVER_MAX 256			/* entries of one group in one round: groups take turns */
+#define NODE_DELIVER_BYTES (1u << 20)	/* of all groups in one node_work(), because certifying takes time for each key */
 #define NODE_PENDING_BUCKETS 4096
 #define NODE_PEER_HINTS 256
 #define NODE_SUMS 8						/* own checksums remembered to compare with peers' */
@@ -415,6 +416,7 @@ struct Node
 	uint32_t	n_active;
 	NodeGroup **active;			/* n_groups places */
 	NdGroupId	served_last;	/* of those that had something to deliver */
+	uint64_t	delivered_bytes;	/* in the current node_work() */
 	uint32_t	balanced;		/* place in groups of the last one whose leadership was moved */
 	uint32_t	n_peers;
 	NodePeer   *peers;			/* RAFT_MEMBERS_MAX * 2 places */

@@ -232,6 +232,45 @@ static void test_little_room(void **state)
 	kit_free(k);
 }
 
+static void propose_large(KitNode *n, NdGroupId group, uint64_t counter)
+{
+	static uint8_t padded[600 << 10];
+	NdBlob	   *entry = kit_entry((TxnId) {n->id, n->incarnation, counter}, 0, counter);
+	NdBlob	   *large;
+
+	memcpy(padded, entry->data, entry->len);
+	large = nd_blob_new(padded, sizeof(padded));
+	assert_int_equal(node_propose(n->node, group, large, 1000), ND_OK);
+	nd_blob_unref(entry);
+	nd_blob_unref(large);
+}
+
+/* The host must get to its heartbeats while the node works through a backlog. */
+static void test_backlog_is_delivered_in_slices(void **state)
+{
+	Kit		   *k = kit_cluster(1, 3);
+	KitNode    *n = &k->nodes[1];
+	uint32_t	first;
+
+	(void) state;
+	for (NdGroupId g = 1; g <= 3; g++)
+		assert_int_not_equal(kit_leader(k, g), 0);
+	kit_settle(k);
+	n->busy = true;
+	first = n->n_seen;
+	for (uint64_t c = 1; c <= 12; c++)
+		propose_large(n, 1 + c % 3, c);
+	kit_settle(k);
+	n->busy = false;
+	for (uint32_t slice = 1; slice <= 6; slice++)
+	{
+		assert_true(node_work(n->node));
+		assert_int_equal(n->n_seen, first + 2 * slice);
+	}
+	assert_int_equal(1 << n->seen[first].group | 1 << n->seen[first + 2].group | 1 << n->seen[first + 4].group, 14);
+	kit_free(k);
+}
+
 int main(void)
 {
 	const struct CMUnitTest tests[] = {
@@ -241,6 +280,7 @@ int main(void)
 		cmocka_unit_test(test_balance_leaves_alone),
 		cmocka_unit_test(test_balance_needs_the_log),
 		cmocka_unit_test(test_little_room),
+		cmocka_unit_test(test_backlog_is_delivered_in_slices),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);
