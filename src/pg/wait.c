@@ -315,3 +315,18 @@ wait_prepared(NdGroupId group, uint64 index, int timeout_ms)
 	}
 	ConditionVariableCancelSleep();
 }
+
+void
+check_raft_worker(void)
+{
+	if (nodedb_shared->raft_latch != NULL)
+		return;
+	/* The worker can exit before the postmaster has signaled this process. */
+	for (int ms = 0; ms < 1000 && nodedb_shared->raft_started && INTERRUPTS_CAN_BE_PROCESSED(); ms++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(1000);
+	}
+	ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
+					errhint("The server is starting or shutting down. Connect to another node.")));
+}

@@ -72,5 +72,7 @@ extern void wait_headway_warn(WaitHeadway *w, const char *later);
 
 /* ereports when this node has stopped applying: whoever waits for it would wait for ever. */
 extern void check_applying(void);
+/* Raises an error unless the raft worker runs. In a shutdown, the session ends as in PostgreSQL instead. */
+extern void check_raft_worker(void);
 
 #endif

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""Log disks that are small, or that are rolled back to an earlier state."""
+"""Log disks that are small, moved, or rolled back to an earlier state."""
 import os
+import pathlib
 import shutil
 import subprocess
 
@@ -24,6 +25,39 @@ def the_log_is_cut_by_bytes(c: Cluster) -> None:
         first = "SELECT first_index > 1 FROM nodedb.groups WHERE group_id = 1"
         poll("a log that is cut on node %d" % node, lambda n=node: c.value(n, first) == "t")
     same_everywhere(c, "big")
+
+
+def stop_and_copy(c: Cluster, node: int) -> None:
+    data = c.servers[node].data
+    c.stop(node)
+    subprocess.run(["cp", "-a", data, data + ".new"], check=True)
+    shutil.rmtree(data)
+    os.rename(data + ".new", data)
+
+
+def start_as_moved(c: Cluster, node: int) -> None:
+    pathlib.Path(c.servers[node].data, "nodedb.moved").touch()
+    c.start(node)
+
+
+@test
+def all_nodes_move_to_other_disks(c: Cluster) -> None:
+    c.execute(1, "CREATE TABLE kept AS SELECT 1 n")
+    for node in c:
+        stop_and_copy(c, node)
+    for node in c:
+        start_as_moved(c, node)
+    c.wait_ready()
+    stop_and_copy(c, 3)
+    c.start(3)
+    poll("the refusal of an unconfirmed copy", lambda: "nodedb.moved" in status(c, 3))
+    c.execute(2, "INSERT INTO kept VALUES (2)")
+    c.stop(3)
+    start_as_moved(c, 3)
+    c.wait_ready()
+    c.restart(3)
+    c.wait_ready()
+    equal(c.value(3, "SELECT sum(n) FROM kept"), "3")
 
 
 @test

@@ -251,7 +251,9 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 									 "one, or nodedb.join_cluster() to join one");
 	else if (s->self == 0)
 		appendStringInfo(&out, "this server is not participating in its cluster: %s (%s)",
-						 member_state_text(state), member_state_reason());
+						 member_state_text(state),
+						 member_state_reason()[0] != '\0' ? member_state_reason()
+														  : "see the server log");
 	else
 	{
 		show_node(&out);

@@ -59,6 +59,7 @@
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
 #include "postmaster/postmaster.h"
+#include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/procsignal.h"
 #include "tcop/tcopprot.h"
@@ -479,6 +480,7 @@ static void
 resume_member(uint64 inode)
 {
 	char		error[1024] = "";
+	bool		has_moved = access(NODEDB_MOVED_FILE, F_OK) == 0;
 	NdStatus	status;
 
 	if (rw.identity.host_id != GetSystemIdentifier())
@@ -486,13 +488,14 @@ resume_member(uint64 inode)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the log in \"%s\" belongs to another PostgreSQL server", rw.dir),
 				 errhint("Each server needs a log directory of its own (nodedb.directory).")));
-	if (store_identity_is_copy(&rw.identity, inode))
+	if (store_identity_is_copy(&rw.identity, inode) && !has_moved)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this data directory is a copy of node %u's data directory", rw.identity.node),
 				 errdetail("The identity file in \"%s\" is not the original file.", rw.dir),
-				 errhint("If it is a backup, create the file \"" NODEDB_RESTORED_FILE "\" in the data directory and restart the server to read it, or call nodedb.adopt_cluster(). "
-						 "To replace the original, remove node %u with nodedb.remove_node() on another node, and join as a new node from a new data directory.",
+				 errhint("If you have moved the stopped node, create the file \"" NODEDB_MOVED_FILE "\" in the data directory and restart. "
+						 "To read a backup, create \"" NODEDB_RESTORED_FILE "\" instead, or call nodedb.adopt_cluster(). "
+						 "Otherwise, remove node %u with nodedb.remove_node() on another node, and join from a new data directory.",
 						 rw.identity.node)));
 	status = raft_worker_open_store(error, sizeof(error));
 	if (status != ND_OK)
@@ -527,6 +530,9 @@ resume_member(uint64 inode)
 					 errhint("%s", repair_hint(status))));
 		own_incarnation = rw.identity.incarnation;
 	}
+	/* The new identity file is an original. */
+	if (has_moved)
+		(void) durable_unlink(NODEDB_MOVED_FILE, ERROR);
 	rw.transport = open_port(rw.identity.node, rw.identity.cluster_id, rw.identity.incarnation, listen_address_bound(), false);
 	raft_worker_remember();
 	raft_worker_start_node(NULL, 0);
@@ -821,7 +827,8 @@ loop(MemoryContext message_context)
 		if (awaited)
 			applier_is_awaited();
 		more = true;
-		for (int i = 0; more && i < 16; i++)
+		/* A backlog must not delay ticks and messages, or the peers would take this node for dead. */
+		for (int i = 0; more && i < 16 && (i == 0 || monotonic_ms() < next_tick); i++)
 		{
 			more = node_work(rw.node);
 			more |= lock_host_turn(now);

@@ -308,9 +308,7 @@ submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 body_offset, uint6
 	char	   *to;
 	bool		is_first;
 
-	if (nodedb_shared->raft_latch == NULL)
-		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("nodedb's raft worker is not running"),
-						errhint("The server is starting or shutting down. Connect to another node.")));
+	check_raft_worker();
 	commit_chunks_settle();
 	wait_buffer_free(slot);
 	to = request_buffer_reserve(slot, len);

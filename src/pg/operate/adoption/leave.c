@@ -39,6 +39,7 @@
 #include "catalog/pg_partitioned_table.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
+#include "replication/syncrep.h"
 #include "utils/guc.h"
 #include "utils/timestamp.h"
 
@@ -345,6 +346,9 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	check_membership(PG_GETARG_BOOL(0));
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
 		databases_run_in_each(refuse_global_keys, NULL, 0);
+	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
+		ereport(WARNING, (errmsg("commits will now wait for this server's synchronous standbys"),
+						  errhint("If it has none, reset synchronous_standby_names.")));
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();

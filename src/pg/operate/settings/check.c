@@ -128,7 +128,7 @@ static void require_at_least(const char *name, const char *value, int minimum)
 	int number;
 
 	if (parse_int(value, &number, 0, NULL) && number < minimum)
-		REFUSE("\"%s\" must be at least %d, because that many are in use", name, minimum);
+		REFUSE("\"%s\" must be at least %d, because that many are needed", name, minimum);
 }
 
 /* These would fail only after "postgres -C" has exited. */
@@ -143,7 +143,7 @@ static void check_later_use(const char *name, const char *value)
 	else if (strcmp(name, "nodedb.max_groups") == 0)
 		require_at_least(name, value, (int) pg_atomic_read_u32(&nodedb_shared->n_groups));
 	else if (strcmp(name, "max_replication_slots") == 0)
-		require_at_least(name, value, count_slots(false));
+		require_at_least(name, value, Max(count_slots(false), 1)); /* a node copy needs one */
 	else if (strcmp(name, "wal_level") == 0 && pg_strcasecmp(value, "logical") != 0 &&
 			 count_slots(true) > 0)
 		REFUSE("\"wal_level\" must be \"logical\" while logical replication slots exist");

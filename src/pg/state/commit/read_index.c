@@ -135,9 +135,7 @@ void read_index_ask(ReadIndexRequest *r, uint32 n, bool all, const Bitmapset *so
 	bool first;
 	bool call;
 
-	if (nodedb_shared->raft_latch == NULL)
-		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
-						errmsg("nodedb's raft worker is not running")));
+	check_raft_worker();
 	r->worker = nodedb_shared->raft_pid;
 	memset(r->groups, 0, sizeof(r->groups));
 	for (NdGroupId g = 0; g < n; g++)

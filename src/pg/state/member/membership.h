@@ -31,6 +31,11 @@
 #include "shmem.h"
 
 #define NODEDB_RESTORED_FILE "nodedb.restored"
+/*
+ * An administrator's confirmation that a copied log replaces its original. The next start removes
+ * the file, so that later copies lack it. Peers still detect an outdated copy (disk_rollback.c).
+ */
+#define NODEDB_MOVED_FILE "nodedb.moved"
 /* In the data directory: a program that carries the node's state over is running pg_upgrade. */
 #define NODEDB_UPGRADING_FILE "nodedb.upgrading"
 
