@@ -246,6 +246,21 @@ def schema_change_waits_for_the_builder(c):
 	nowhere(c, "brief_a")
 
 
+@test
+def drop_before_the_last_step_is_no_internal_error(c):
+	make(c, "CREATE TABLE raced (a int)")
+	for unique, mode in (("UNIQUE", "ACCESS"), ("", "ROW")):
+		with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as session, Session(c, 1) as drop:
+			session.start("CREATE %s INDEX CONCURRENTLY raced_a ON raced (a)" % unique)
+			stopped(c, 1, "index-built", session.pid)
+			drop.execute("BEGIN; LOCK raced IN %s EXCLUSIVE MODE" % mode)
+			release(c, 1, "index-built")
+			poll("its wait", lambda: local(c, 1, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND wait_event_type = 'Lock'", session.pid), SECONDS)
+			drop.execute("DROP INDEX raced_a; COMMIT")
+			equal(session.end(), "55000", unique)
+		nowhere(c, "raced_a")
+
+
 @long_test
 def node_that_applies_nothing_is_not_waited_for(c):
 	"""Stuck, and connected: the session is warned of it, and it makes the index when it is mended."""

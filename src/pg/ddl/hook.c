@@ -274,6 +274,10 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	moved = gather_begin_move(c);
 	if (OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table))
 		ddl_unique_begin();
+	if (OidIsValid(ddl_adopting) && get_rel_name(ddl_adopting) == NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("index was dropped or changed while the nodes were building it")));
 	c->adopted = ddl_adopting;
 	c->adopts_remote = ddl_adopting_remote;
 	ddl_adopting_remote = false;

@@ -722,6 +722,12 @@ static Oid table_here(const Build *b)
 	return get_relname_relid(b->table, get_namespace_oid(b->schema, true));
 }
 
+/* Keeps the index from being dropped. Returns InvalidOid if the table is gone. */
+static Oid lock_table_here(const Build *b)
+{
+	return RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
+}
+
 /*
  * Reports most duplicates early, concurrently with writes and with nothing reserved. It waits like a
  * strong read, because a lagging replica may still have a duplicate whose deletion was acknowledged.
@@ -737,6 +743,7 @@ static void look_for_duplicates(Build *b)
 		begin();
 		if (OidIsValid(index_here(lfirst(lc))))
 			read_know(placement_group(table_here(lfirst(lc))));
+		(void) lock_table_here(lfirst(lc));
 		index = index_here(lfirst(lc)); /* it may have been dropped during the wait */
 		if (OidIsValid(index))
 			ddl_unique_look(index);
@@ -813,7 +820,7 @@ static void adopt_part(Build *b)
 	const char *prefix = "CREATE INDEX ";
 
 	/* A DROP TABLE may have been waiting for the builders. */
-	Oid table = RangeVarGetRelid(makeRangeVar(b->schema, b->table, -1), AccessShareLock, true);
+	Oid table = lock_table_here(b);
 	Oid index = index_here(b);
 	RowAccess empty = {0};
 
