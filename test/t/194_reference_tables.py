@@ -147,6 +147,7 @@ class Pair:
     def __init__(self, c, nodes, *settings):
         self.sessions = [Session(c, node, *settings) for node in nodes]
         self.observers = [c.connect(node) for node in nodes]
+        self.cluster = c
         self.skips_locks = SKIP_LOCKS in settings
 
     def __enter__(self):
@@ -167,6 +168,8 @@ class Pair:
         if self.skips_locks:  # An applier would abort a statement that has overtaken it.
             for session in self.sessions:
                 session.execute("SELECT FROM kind, %s LIMIT 1" % child)
+            if change in ("lock table", "truncate"):  # Branches on other nodes take the lock too.
+                self.cluster.wait_caught_up()
         first.execute(begin + work[a])
         run_until_blocked(self.observers[b], second, begin + work[b] + "; COMMIT")
         outcomes = [first.start("COMMIT").end(), second.end()]

@@ -688,7 +688,9 @@ def a_repair_and_online_sharding_use_the_search_path_of_the_build(c):
         session.execute("SELECT nodedb.create_distributed_table('pathed', 'id', shards => 2)")
     c.wait_caught_up()
     equal([c.value(node, lookup) for node in c], ["1"] * 3)
-    equal(total(c), before)
+    equal(total(c), before + 1, "the repair's own rebuild")
+    equal(re.findall("pathed.* is set aside on this node: (.*)", c.log(FAILING)),
+          ["its table was damaged"])
     make(c, "DROP TABLE pathed")
 
 
