@@ -13,8 +13,8 @@ from workers import stop_when_idle
 import cluster
 
 EVENTS = ("before-propose", "proposed", "granted", "before-turn", "in-turn", "before-advance")
-# What a client hears of a cancel, or of the end of its session, at each event. A cancel behind the grant would only make work for the applier.
-CANCEL = dict(zip(EVENTS, ("57014", "40003", "40003", "ok", "ok", "ok")))
+# What a client hears of a cancel, or of the end of its session, at each event. A cancel after the proposal comes too late.
+CANCEL = dict(zip(EVENTS, ("57014", "ok", "ok", "ok", "ok", "ok")))
 TERMINATE = dict(zip(EVENTS, ("57P01", "40003", "40003", "40003", "40003", "ok")))
 # The entry is in the log for good: it takes effect, whatever becomes of its session.
 CERTAIN = EVENTS[2:]
@@ -77,6 +77,41 @@ def termination_at_every_moment(c):
 	each_event(c, lambda session, event: local(c, session.node, "SELECT pg_terminate_backend($1)", session.pid), TERMINATE)
 
 
+@test
+def cancel_in_a_commit_stops_the_procedure_afterward(c):
+	procedure = "DO $$ BEGIN INSERT INTO fail (id) VALUES (%d); INSERT INTO half VALUES (1); COMMIT; DELETE FROM half; END $$"
+	for event in EVENTS[1:]:
+		key = new_key()
+		with Session(c, 2, "CREATE TEMP TABLE half (n int)") as session:
+			insert_stopped(session, event, key, procedure)
+			local(c, 2, "SELECT pg_cancel_backend($1)", session.pid)
+			release(c, 2, event)
+			equal(session.end(), "57014", event)
+			equal(session.execute("SELECT n FROM half, fail WHERE id = $1", key), [("1",)], event)
+
+
+@test
+def termination_waits_for_the_local_half(c):
+	node, key = c.leader(), new_key()
+	others = [i for i in c if i != node]
+	with Session(c, node, "CREATE TABLE own_half (n int) USING heap", "SET nodedb.commit_timeout = 60000") as session:
+		session.execute("BEGIN; INSERT INTO own_half VALUES (1); INSERT INTO fail (id) VALUES (%d)" % key)
+		with c.connect(node, consistency="local") as observer:
+			for i in others:
+				c.pause(i)
+			try:
+				session.start("COMMIT")
+				poll("its wait", lambda: observer.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+														  " WHERE pid = $1 AND wait_event_type = 'Extension'", session.pid))
+			finally:
+				for i in others:
+					c.resume(i)
+		session.end()
+	c.wait_ready()
+	equal(c.execute(node, "SELECT n FROM own_half, fail WHERE id = $1", key), [("1",)])
+	c.execute(node, "DROP TABLE own_half")
+
+
 def timed_out(c, event, by, wanted, timeout):
 	"""False: it was not seen at the event, for its time was over before it got there, or before anybody looked; or just before COMMIT, which then hears of it."""
 	key = new_key()
@@ -86,7 +121,8 @@ def timed_out(c, event, by, wanted, timeout):
 		if seen and wanted == "ok":
 			release(c, 2, event)
 		if not seen or (wanted == "ok" and session.end() in ("57014", "40003")):
-			effect(c, "fail", key, session.end())
+			# A procedure's timeout is reported after its COMMIT.
+			effect(c, "fail", key, "ok" if seen and by.startswith("DO") else session.end())
 			return False
 		judged(c, session, event, key, wanted)
 	return True

@@ -172,6 +172,8 @@ execute(Statement *s, PlannedStmt *plan)
 	PopActiveSnapshot();
 	CommitTransactionCommand();
 	s->committed = true;
+	HOLD_CANCEL_INTERRUPTS();
+	cancel_held = true;
 }
 
 /* The statement under today's schema; NULL when its client would not understand the answer. */
@@ -390,8 +392,6 @@ run_managed(QueryDesc *query, const ExecutorCall *call)
 	(void) conflict_take_index(&group);
 	run_attempts(&s);
 
-	HOLD_CANCEL_INTERRUPTS();
-	cancel_held = true;
 	s.portal->resowner = ResourceOwnerCreate(TopTransactionResourceOwner, "Portal");
 	CurrentResourceOwner = s.portal->resowner;
 	PushActiveSnapshot(GetTransactionSnapshot());	/* PortalRunMulti() pops one */

@@ -54,6 +54,7 @@
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
+#include "tcop/pquery.h"
 #include "capture/global_keys.h"
 #include "placement.h"
 #include "capture/range_keys.h"
@@ -87,6 +88,7 @@ static struct
 	bool		yields;			/* the newest RESERVE leaves the queue after YIELD_AFTER_MS */
 	NdGroupId	queued_in;		/* the newest RESERVE may still stand in this group's queue; 0: none does */
 	bool		local_write;
+	bool		used_temporary;
 	bool		schema_change;
 	bool		awaited;		/* it ends when the connected nodes show it */
 	uint64		index;			/* granted schema change, or awaited: of the entry in group 1 */
@@ -370,14 +372,27 @@ hold_cancel(bool held)
 	tx.cancel_held = held;
 }
 
-/* How much longer a schema change puts off a cancel or a termination. The first call starts that period. */
+/*
+ * Whether a termination waits for the commit, as a cancel always does. The applier could not restore node-local changes, and it would have to abort the waiters that a
+ * schema change's rollback gives its table locks to.
+ */
+static bool
+defers_termination(void)
+{
+	return tx.local_write || writeset_has_utility() || writeset_has_emptied();
+}
+
+/* How much longer the commit puts off a cancel or a termination. The first call starts that period. */
 static long
 grace_left_ms(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
+	bool		has_local_half = tx.local_write || tx.used_temporary;
 
+	if (nodedb_shared->raft_latch == NULL || (ProcDiePending && !defers_termination()))
+		return 0;
 	if (tx.cancel_due == 0)
-		tx.cancel_due = TimestampTzPlusMilliseconds(now, nodedb_commit_timeout / CANCEL_WAIT_SHARE);
+		tx.cancel_due = TimestampTzPlusMilliseconds(now, nodedb_commit_timeout / (has_local_half ? 1 : CANCEL_WAIT_SHARE));
 	return TimestampDifferenceMilliseconds(now, tx.cancel_due);
 }
 
@@ -409,7 +424,7 @@ await_answer(void)
 		check_applying();
 		if (tx.cancel_held && (QueryCancelPending || ProcDiePending))
 		{
-			pause_ms = grace_left_ms();
+			pause_ms = Min(pause_ms, grace_left_ms());
 			hold_cancel(pause_ms > 0);
 		}
 		if (!tx.cancel_held || !ProcDiePending)
@@ -958,8 +973,8 @@ commit_submit(EntryKind kind, NdGroupId group, NdBuf *header, uint64 offset, Siz
 	lock_owner_committing(tx.counter);
 	submit(kind, group, header, offset, len);
 	nd_buf_free(header);
-	/* A rollback would pass the table locks to this node's waiters, which the applier must abort if the entry commits. */
-	hold_cancel(writeset_has_utility() || writeset_has_emptied());
+	/* A cancel can no longer prevent the commit. It would only hide the outcome. */
+	hold_cancel(true);
 	STOP_EVENT("proposed");
 	return await_answer();
 }
@@ -1127,7 +1142,7 @@ await_turn(void)
 					 errdetail("The cluster has accepted the transaction, and this node will apply it from the replicated log."),
 					 hint_outcome()));
 		check_applying();
-		if (!tx.schema_change || !ProcDiePending || grace_left_ms() == 0)
+		if (!ProcDiePending || grace_left_ms() == 0)
 			CHECK_FOR_INTERRUPTS();
 	}
 	/* Decided while it waited: the applier has its ticket now, and passes over it. */
@@ -1140,7 +1155,7 @@ await_turn(void)
 }
 
 void
-commit_pre_commit(void)
+commit_pre_commit(bool used_temporary)
 {
 	NodedbSlot *slot;
 	TxnPart    *parts;
@@ -1163,6 +1178,7 @@ commit_pre_commit(void)
 	slot = nodedb_my_slot();
 	old = MemoryContextSwitchTo(TopTransactionContext);
 	tx.committing = true;
+	tx.used_temporary = used_temporary;
 	commit_prepare_begin();
 	/* Only group 1 reaches every node, and is sure to give this backend a turn. */
 	parts_include_default(replicas_are_partial() && (commit_action_is_set() || notify_is_pending()));
@@ -1200,11 +1216,11 @@ commit_pre_commit(void)
 		leave_log(parts[i].group);
 	commit_remote_granted(parts, n, slot->index);
 	/* Opening the ledger can scan a catalog, which would serve the termination that was put off. */
-	if (tx.schema_change)
+	if (defers_termination())
 		HOLD_INTERRUPTS();
 	if (tx.ticket != 0)
 		insert_ledger_rows(parts, n);
-	if (tx.schema_change)
+	if (defers_termination())
 		RESUME_INTERRUPTS();
 	/* The other nodes commit while this one does. */
 	if (tx.schema_change && tx.ticket != 0 && nodedb_schema_wait > 0)
@@ -1261,7 +1277,9 @@ commit_done(void)
 		if (tx.cancel_held)
 		{
 			RESUME_CANCEL_INTERRUPTS();
-			QueryCancelPending = false; /* it was for this transaction, which is committed */
+			/* An error would deny the commit. A procedure that continues can still be canceled. */
+			if (ActivePortal == NULL)
+				QueryCancelPending = false;
 		}
 		commit_remote_done(commit_txn_id());
 		session_order_committed();

@@ -8,7 +8,7 @@
 #include "session.h"
 #include "access/xact.h"
 
-extern void commit_pre_commit(void);	/* XACT_EVENT_PRE_COMMIT: may raise */
+extern void commit_pre_commit(bool used_temporary);	/* XACT_EVENT_PRE_COMMIT: may raise */
 extern void commit_done(void);			/* XACT_EVENT_COMMIT: after visibility, before locks are released; never raises */
 extern void commit_prepared(void);		/* XACT_EVENT_PREPARE */
 extern void commit_aborted(void);		/* XACT_EVENT_ABORT: never raises */

@@ -467,6 +467,8 @@ run_on_commit_actions(void)
 void
 session_at_xact(XactEvent event)
 {
+	bool		used_temporary = (MyXactFlags & XACT_FLAGS_ACCESSEDTEMPNAMESPACE) != 0;
+
 	if (nodedb_shared == NULL || apply_active)
 		return;
 	switch (event)
@@ -478,7 +480,7 @@ session_at_xact(XactEvent event)
 				damage_check_commit();
 			subscription_pre_commit();
 			run_on_commit_actions();
-			commit_pre_commit();
+			commit_pre_commit(used_temporary);
 			is_committing = true;
 			break;
 		case XACT_EVENT_PRE_PREPARE:

@@ -72,7 +72,7 @@ static List *list_skippable_tables(void)
 {
 	List *replicated = NIL;
 	uint64 count = internal_run(
-		"SELECT srrelid, srrelid IN (SELECT coalesce(relid::oid, tgrelid)"
+		"SELECT srrelid, srrelid IN (SELECT coalesce(relid::pg_catalog.oid, tgrelid)"
 		" FROM pg_catalog.pg_trigger LEFT JOIN pg_catalog.pg_partition_ancestors(tgrelid) ON true"
 		" WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal)"
 		" FROM pg_catalog.pg_subscription_rel WHERE srsubid = $1",
