@@ -242,8 +242,26 @@ def schema_change_waits_for_the_builder(c):
 			poll("the drop to wait", lambda: local(c, 3, "SELECT 1 FROM nodedb.locks WHERE pid = $1", drop.pid), SECONDS)
 		waiting_for(c, 2, run)
 		equal(drop.end(), "ok")
-		equal(session.end() in ("ok", "55000", "42P01"), True, session.outcome)
+		equal(session.end(), "ok")
 	nowhere(c, "brief_a")
+
+
+@test
+def waiting_commands_run_after_the_whole_build(c):
+	make(c, "CREATE TABLE awaited (a int)")
+	definition = "SELECT pg_get_indexdef(to_regclass('awaited_a'), 1, true)"
+	for node, command, column in ((2, "DROP INDEX CONCURRENTLY awaited_a", None), (2, "DROP INDEX awaited_a", None),
+								  (3, "BEGIN; ALTER TABLE awaited RENAME a TO b; ALTER TABLE awaited ADD a int; COMMIT", "b")):
+		with Session(c, 1) as session, Session(c, node) as other:
+			def run():
+				session.start("CREATE UNIQUE INDEX CONCURRENTLY awaited_a ON awaited (a)")
+				poll("the builders", lambda: all(local(c, i, definition) for i in c), SECONDS)
+				fails("55P03", c.execute, 3, "SET lock_timeout = 50; DROP TABLE awaited")
+				other.start(command)
+				poll("its wait", lambda: local(c, node, "SELECT 1 FROM nodedb.locks WHERE pid = $1", other.pid), SECONDS)
+			waiting_for(c, 2, run)
+			equal([session.end(), other.end()], ["ok", "ok"], command)
+		equal([c.value(i, definition) for i in c], [column] * 3, command)
 
 
 @test

@@ -22,6 +22,7 @@
 #include "ddl.h"
 #include "read_locks.h"
 #include "schema_keys.h"
+#include "index_await.h"
 #include "table_locks.h"
 
 #include "hooks.h"
@@ -645,6 +646,8 @@ static bool is_canceled(void *arg, const ErrorData *error)
 void ddl_classify_and_reserve(DdlCommand *c)
 {
 	ddl_classify(c);
+	if (index_await_builds(c))
+		ddl_classify(c);
 	confined_begin(c);
 	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || placement_groups() == 1 ||
 		!may_give_up_keys())

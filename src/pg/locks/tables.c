@@ -8,6 +8,7 @@
  * 1. The backend queues for its own node's lock only while the applier has pinned the table, or
  *    when the request is ready. A pin lets the applier pass the queue.
  * 2. The backend does not keep its node's lock before the request is ready.
+ * 3. It waits without a catalog snapshot, which an index builder that holds the table would wait for.
  */
 #include "tables.h"
 
@@ -31,6 +32,7 @@
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define POLL_MS 10
@@ -147,6 +149,7 @@ static void lock_locally(const TableRequest *request, LOCKMODE mode)
 		LockTimeout = timeout_ms > 0 ? Min(LockTimeout, POLITE_ATTEMPT_MS) : POLITE_ATTEMPT_MS;
 	PG_TRY();
 	{
+		InvalidateCatalogSnapshot();
 		LockRelationOid(request->relid, mode);
 	}
 	PG_FINALLY();
@@ -258,6 +261,7 @@ static void make_attempt(void *arg)
 		lock_waiting_set_number(request->number);
 	while (!advance_request(request))
 	{
+		InvalidateCatalogSnapshot();
 		latch_wait(POLL_MS, request->wait != TABLE_LOCK_NOWAIT ? PG_WAIT_LOCK | LOCKTAG_RELATION
 															   : wait_events[WAIT_LOCK_LEADER]);
 	}

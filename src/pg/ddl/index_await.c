@@ -1,0 +1,133 @@
+/*
+ * index_await.c: makes a schema change wait for the concurrent index builds on its tables.
+ *
+ * On one server, CREATE INDEX CONCURRENTLY holds a table lock from its start to its end. Here each
+ * step locks the table separately (index_concurrent.c), so a waiting command would run between two
+ * of them. The command therefore gives its locks back for as long as the build has rows in
+ * nodedb.index_builds.
+ *
+ * Invariants:
+ * 1. The command waits without a snapshot, which the builders would wait for in turn.
+ * 2. Every unbounded wait is for a table lock, so deadlocks are detected. If the build stays between
+ *    two steps, perhaps because it needs a lock of this session, the command goes first.
+ * 3. The nodes' agreement does not depend on this wait (index_unshared.c).
+ */
+#include "index_await.h"
+
+#include "table_locks.h"
+
+#include "hooks.h"
+#include "locks/tables.h"
+#include "session/commit.h"
+#include "session/session.h"
+#include "util/latch_sleep.h"
+#include "util/subtransaction.h"
+
+#include "access/heapam.h"
+#include "catalog/namespace.h"
+#include "storage/proc.h"
+#include "tcop/pquery.h"
+#include "utils/builtins.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+
+#define POLL_MS 20
+#define ROUNDS 5
+#define ROUND_MS 1000 /* for which the tables are left to the build */
+
+static char *column_text(Relation builds, HeapTuple row, const char *name)
+{
+	bool is_null;
+
+	return TextDatumGetCString(heap_getattr(row, get_attnum(RelationGetRelid(builds), name),
+											RelationGetDescr(builds), &is_null));
+}
+
+/* A query would become a part of the client's transaction. */
+static bool has_running_build(const DdlCommand *c)
+{
+	Relation builds =
+		try_table_open(get_relname_relid("index_builds", nodedb_schema_oid()), AccessShareLock);
+	TableScanDesc scan;
+	TupleTableSlot *slot;
+	bool found = false;
+
+	if (builds == NULL)
+		return false;
+	scan = heap_beginscan(builds, SnapshotSelf, 0, NULL, NULL, SO_TYPE_SEQSCAN);
+	slot = table_slot_create(builds, NULL);
+	while (!found && heap_getnextslot(scan, ForwardScanDirection, slot))
+	{
+		HeapTuple row = ExecFetchSlotHeapTuple(slot, false, NULL);
+		Oid table = get_relname_relid(column_text(builds, row, "table_name"),
+									  get_namespace_oid(column_text(builds, row, "schema"), true));
+
+		/* The build cannot finish before a transaction that has written the table. */
+		found = list_member_oid(c->relations, table) &&
+				table_locks_local_mode(table) < RowExclusiveLock &&
+				strcmp(column_text(builds, row, "state"), "unwanted") != 0;
+	}
+	ExecDropSingleTupleTableSlot(slot);
+	heap_endscan(scan);
+	table_close(builds, AccessShareLock);
+	return found;
+}
+
+static bool builds_end_soon(const DdlCommand *c, TimestampTz began)
+{
+	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), ROUND_MS);
+
+	while (has_running_build(c))
+	{
+		TimestampTz now = GetCurrentTimestamp();
+
+		if (LockTimeout > 0 && TimestampDifferenceExceeds(began, now, LockTimeout))
+			ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+							errmsg("canceling statement due to lock timeout"),
+							errdetail("The command was waiting for a concurrent index build."),
+							errhint("See nodedb.index_builds.")));
+		if (now >= end)
+			return false;
+		InvalidateCatalogSnapshot();
+		latch_sleep(POLL_MS, PG_WAIT_LOCK | LOCKTAG_RELATION);
+	}
+	return true;
+}
+
+static bool lock_and_release(void *command)
+{
+	(void) ddl_lock_relations(command);
+	return false;
+}
+
+/* Returns false if the transaction has another one, as in REPEATABLE READ or with a cursor. */
+static bool release_snapshot(void)
+{
+	if (ActiveSnapshotSet() && GetActiveSnapshot() == ActivePortal->portalSnapshot)
+	{
+		PopActiveSnapshot();
+		ActivePortal->portalSnapshot = NULL;
+	}
+	InvalidateCatalogSnapshot();
+	return !TransactionIdIsValid(MyProc->xmin);
+}
+
+bool index_await_builds(DdlCommand *c)
+{
+	TimestampTz began = GetCurrentTimestamp();
+
+	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || c->call == NULL ||
+		c->call->context != PROCESS_UTILITY_TOPLEVEL || ActivePortal == NULL ||
+		commit_reserving() != 0 || !ddl_locks_relations(c) || !has_running_build(c) ||
+		!ddl_may_reserve(c))
+		return false;
+	session_before_utility();
+	if (release_snapshot())
+		for (int round = 0; round < ROUNDS && !builds_end_soon(c, began); round++)
+			(void) subtransaction_keep_if(lock_and_release, c);
+	EnsurePortalSnapshotExists();
+	AcceptInvalidationMessages();
+	return true;
+}
