@@ -3,6 +3,7 @@
 
 Moments are the named events of src/pg/stop_event.h.
 """
+import itertools
 import os
 import signal
 import subprocess
@@ -78,12 +79,12 @@ def termination_at_every_moment(c):
 
 
 @test
-def cancel_in_a_commit_stops_the_procedure_afterward(c):
-	procedure = "DO $$ BEGIN INSERT INTO fail (id) VALUES (%d); INSERT INTO half VALUES (1); COMMIT; DELETE FROM half; END $$"
-	for event in EVENTS[1:]:
+def cancel_in_a_commit_stops_what_follows(c):
+	work = "INSERT INTO fail (id) VALUES (%d); INSERT INTO half VALUES (1); COMMIT; DELETE FROM half;"
+	for event, sql in itertools.product(EVENTS[1:], ("BEGIN; " + work, "DO $$ BEGIN %s END $$" % work)):
 		key = new_key()
 		with Session(c, 2, "CREATE TEMP TABLE half (n int)") as session:
-			insert_stopped(session, event, key, procedure)
+			insert_stopped(session, event, key, sql)
 			local(c, 2, "SELECT pg_cancel_backend($1)", session.pid)
 			release(c, 2, event)
 			equal(session.end(), "57014", event)

@@ -504,10 +504,10 @@ def alter_index_reaches_the_shards(c):
         p.shard("item")
         p.sharded.execute("SET allow_in_place_tablespaces = on")
         p.sharded.execute("CREATE TABLESPACE roomy LOCATION ''")
-        for unique in "", "UNIQUE":
+        for unique, kind in ("", "TABLE"), ("UNIQUE", "INDEX"):
             p.run(f"CREATE {unique} INDEX by_n ON item (n) WITH (deduplicate_items = off)",
-                  "ALTER INDEX by_n SET (fillfactor = 60), RESET (deduplicate_items)",
-                  "ALTER INDEX by_n SET TABLESPACE roomy", LISTINGS[1])
+                  f"ALTER {kind} by_n SET (fillfactor = 60), RESET (deduplicate_items)",
+                  f"ALTER {kind} by_n SET TABLESPACE roomy", LISTINGS[1])
             p.fail("22023", "ALTER INDEX by_n SET (fillfactor = 1)")
             equal(sorted(c.execute(node, of_parts) for node in c),
                   [[("{fillfactor=60}", moved)] for moved in "ft"])

@@ -27,6 +27,7 @@
 #include "hooks.h"
 #include "shmem.h"
 #include "stop_event.h"
+#include "util/cancel_signal.h"
 #include "transaction_end.h"
 #include "util/process_mode.h"
 #include "lock_first.h"
@@ -411,6 +412,7 @@ retry_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		fresh = true;
 
+	cancel_signal_before_statement();
 	if (ActivePortal != NULL && MyProc != NULL)
 	{
 		fresh = used_lxid != pg_lxid(MyProc);
@@ -477,6 +479,7 @@ retry_executor_end(QueryDesc *query, const ExecutorCall *call)
 void
 retry_utility(UtilityCall *call)
 {
+	cancel_signal_before_statement();
 	if (retry_watching)
 		retry_watch_utility(call->pstmt->utilityStmt);
 	if (MyProc != NULL)

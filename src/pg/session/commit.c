@@ -24,6 +24,7 @@
 #include "state/member/adoption_state.h"
 #include "state/commit/lock_sessions.h"
 #include "stop_event.h"
+#include "util/cancel_signal.h"
 #include "util/commit_action.h"
 #include "capture/value_names.h"
 #include "state/worker/database_workers.h"
@@ -54,7 +55,6 @@
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
-#include "tcop/pquery.h"
 #include "capture/global_keys.h"
 #include "placement.h"
 #include "capture/range_keys.h"
@@ -1277,9 +1277,7 @@ commit_done(void)
 		if (tx.cancel_held)
 		{
 			RESUME_CANCEL_INTERRUPTS();
-			/* An error would deny the commit. A procedure that continues can still be canceled. */
-			if (ActivePortal == NULL)
-				QueryCancelPending = false;
+			cancel_signal_after_commit();
 		}
 		commit_remote_done(commit_txn_id());
 		session_order_committed();

@@ -372,7 +372,8 @@ void shard_commands_utility(UtilityCall *call)
 			attach_index((AlterTableStmt *) stmt) || alter_index(call, (AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterTableStmt))
 		is_done = attach_hash_partition(call, (AlterTableStmt *) stmt) ||
-				  alter_table(call, (AlterTableStmt *) stmt);
+				  alter_table(call, (AlterTableStmt *) stmt) ||
+				  alter_index(call, (AlterTableStmt *) stmt);
 	else if (IsA(stmt, AlterObjectSchemaStmt))
 		is_done = move_to_schema(call, (AlterObjectSchemaStmt *) stmt);
 	else if (IsA(stmt, SecLabelStmt))

@@ -1,5 +1,5 @@
 /*
- * cancel_signal.h: discards a cancel signal that one of nodedb's workers has sent too late.
+ * cancel_signal.h: handles cancel signals that arrive too late.
  */
 #ifndef NODEDB_CANCEL_SIGNAL_H
 #define NODEDB_CANCEL_SIGNAL_H
@@ -9,7 +9,11 @@
 #include "miscadmin.h"
 #include "utils/timeout.h"
 
-/* The sender's kill() must have returned. An expired statement_timeout still takes effect. */
+/* These pass a cancel that a commit has held on to the next statement of the same query string. */
+extern void cancel_signal_after_commit(void);
+extern void cancel_signal_before_statement(void);
+
+/* For a worker's signal, whose kill() has returned. An expired statement_timeout still applies. */
 static inline void cancel_signal_discard(void)
 {
 	pg_usleep(1); /* a system call delivers the signal */

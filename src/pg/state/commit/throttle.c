@@ -4,6 +4,7 @@
 #include "throttle.h"
 
 #include "transaction_end.h"
+#include "util/cancel_signal.h"
 #include "util/monotonic.h"
 #include "wait.h"
 #include "state/worker/workers.h"
@@ -11,7 +12,6 @@
 #include "miscadmin.h"
 #include "storage/latch.h"
 #include "storage/spin.h"
-#include "tcop/pquery.h"
 #include "utils/resowner.h"
 
 #define SHOWN_US 1000000 /* the status names the voter for this long after a delay */
@@ -88,9 +88,7 @@ static void wait_at_gate(uint64 work)
 	shared->status.delay_us += now_us - began_us;
 	shared->delayed = true;
 	SpinLockRelease(&shared->lock);
-	/* A cancel error would deny the commit. A procedure that commits can still be canceled. */
-	if (ActivePortal == NULL)
-		QueryCancelPending = false;
+	cancel_signal_after_commit();
 	/* The wakeup may have been meant for the loop that called for the commit. */
 	if (latch_was_set)
 		SetLatch(MyLatch);
