@@ -11,6 +11,7 @@
  * 3. The file ALL means that every piece has arrived and the sender is no longer needed.
  */
 #include "operate/copy/receiver.h"
+#include "state/member/serving.h"
 #include "state/worker/background.h"
 
 #include <fcntl.h>
@@ -298,7 +299,7 @@ void nodedb_copy_receiver_main(Oid database, MemoryContext context)
 {
 	dsm_segment *segment;
 
-	if (nodedb_has_joined()) /* otherwise it has no clients yet */
+	if (serving_check().ready) /* otherwise it has no clients to yield to */
 		copy_stand_back();
 	MemoryContextSwitchTo(TopMemoryContext); /* the process ends with the copy */
 	before_shmem_exit(at_exit, (Datum) 0);
