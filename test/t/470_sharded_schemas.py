@@ -6,6 +6,7 @@ tables, unsharded, gives the right results, errors and catalog listings.
 """
 import concurrent.futures
 import contextlib
+import itertools
 import os
 import re
 import subprocess
@@ -410,10 +411,11 @@ def set_tablespace_waits_for_writers_without_a_deadlock(c):
                " AND query_start < now() - interval '0.3 s'")
     with schema(c, "space", SHOP) as p, concurrent.futures.ThreadPoolExecutor() as pool:
         p.shard("firm")
-        for first, second in TENANTS, reversed(TENANTS):
+        for relation, (first, second) in itertools.product(
+                ("TABLE space.firm", "INDEX space.firm_pkey"), (TENANTS, TENANTS[::-1])):
             p.sharded.execute(f"BEGIN; UPDATE firm SET name = name WHERE t = {first}")
             move = pool.submit(c.execute, 2,
-                               "BEGIN; ALTER TABLE space.firm SET TABLESPACE pg_default; COMMIT")
+                               f"BEGIN; ALTER {relation} SET TABLESPACE pg_default; COMMIT")
             poll("its wait", lambda: c.execute(2, waiting))
             p.sharded.execute(f"UPDATE firm SET name = name WHERE t = {second}; COMMIT")
             move.result()

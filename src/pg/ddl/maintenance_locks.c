@@ -340,8 +340,10 @@ static void lock_named(const RangeVar *name, LOCKMODE local_mode, bool (*is_allo
 
 	while ((relid = find_named(name)) != locked && OidIsValid(relid) && is_allowed(relid))
 	{
-		if (shard_tree_is_sharded(table_of(relid)))
-			lock_sharded(table_of(relid), local_mode);
+		if (shard_tree_is_sharded(relid))
+			lock_sharded(relid, local_mode);
+		else if (shard_tree_is_sharded(table_of(relid))) /* readers lock its parts in any order */
+			lock_sharded(table_of(relid), AccessExclusiveLock);
 		else
 			(void) exclude_writers(relid, local_mode, TABLE_LOCK_QUEUE);
 		locked = relid;

@@ -141,6 +141,18 @@ static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
 	return true;
 }
 
+/* Runs the part of the command that PostgreSQL accepts, and returns the locked relation. */
+static Oid run_rest(const UtilityCall *call, AlterTableStmt *stmt, AlterTableStmt *rest)
+{
+	Oid relid = InvalidOid;
+
+	/* SET TABLESPACE gets the cluster's locks from a later hook, and they must precede local ones. */
+	if (linitial_node(AlterTableCmd, stmt->cmds)->subtype != AT_SetTableSpace)
+		relid = AlterTableLookupRelation(stmt, AlterTableGetLockLevel(stmt->cmds));
+	run_instead(call, (Node *) rest, call->context);
+	return OidIsValid(relid) ? relid : RangeVarGetRelid(stmt->relation, NoLock, true);
+}
+
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
@@ -166,8 +178,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	if (for_shards == NIL || !is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
-	relid = AlterTableLookupRelation(stmt, mode);
-	run_instead(call, (Node *) &rest, call->context);
+	relid = run_rest(call, stmt, &rest);
 	foreach (cell, for_shards)
 		alter_shards(call, relid, lfirst(cell), mode);
 	return true;
@@ -192,14 +203,13 @@ static bool alter_index(const UtilityCall *call, AlterTableStmt *stmt)
 		if (!changes_options(cmd))
 			rest.cmds = lappend(rest.cmds, cmd);
 	}
-	if (for_shards == NIL ||
-		!is_sharded(IndexGetRelation(RangeVarGetRelid(stmt->relation, NoLock, true), true)))
+	index = for_shards != NIL ? RangeVarGetRelid(stmt->relation, NoLock, true) : InvalidOid;
+	/* Without an index on a shard, nothing would validate the options. */
+	if (!is_sharded(IndexGetRelation(index, true)) ||
+		find_inheritance_children(index, NoLock) == NIL)
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
-	index = AlterTableLookupRelation(stmt, mode);
-	if (find_inheritance_children(index, mode) == NIL)
-		return false; /* nothing would validate the options */
-	run_instead(call, (Node *) &rest, call->context);
+	index = run_rest(call, stmt, &rest);
 	foreach (cell, for_shards)
 	{
 		const AlterTableCmd *cmd = lfirst(cell);
