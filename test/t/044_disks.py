@@ -27,9 +27,8 @@ def the_log_is_cut_by_bytes(c: Cluster) -> None:
     same_everywhere(c, "big")
 
 
-def stop_and_copy(c: Cluster, node: int) -> None:
+def replace_with_copy(c: Cluster, node: int) -> None:
     data = c.servers[node].data
-    c.stop(node)
     subprocess.run(["cp", "-a", data, data + ".new"], check=True)
     shutil.rmtree(data)
     os.rename(data + ".new", data)
@@ -44,13 +43,18 @@ def start_as_moved(c: Cluster, node: int) -> None:
 def all_nodes_move_to_other_disks(c: Cluster) -> None:
     c.execute(1, "CREATE TABLE kept AS SELECT 1 n")
     for node in c:
-        stop_and_copy(c, node)
+        c.stop(node)
+        replace_with_copy(c, node)
     for node in c:
         start_as_moved(c, node)
     c.wait_ready()
-    stop_and_copy(c, 3)
-    c.start(3)
-    poll("the refusal of an unconfirmed copy", lambda: "nodedb.moved" in status(c, 3))
+    equal([pathlib.Path(c.servers[node].data, "nodedb.moved").exists() for node in c], [False] * 3)
+    c.kill(3)
+    replace_with_copy(c, 3)
+    start_as_moved(c, 3)
+    poll("the refusal of an unclean copy", lambda: "was not shut down" in status(c, 3))
+    c.restart(3)
+    poll("the refusal of an unconfirmed copy", lambda: "is a copy of node 3" in status(c, 3))
     c.execute(2, "INSERT INTO kept VALUES (2)")
     c.stop(3)
     start_as_moved(c, 3)

@@ -54,6 +54,7 @@
 #include <unistd.h>
 
 #include "access/xlog.h"
+#include "access/xlogrecovery.h"
 #include "common/pg_prng.h"
 #include "miscadmin.h"
 #include "pgstat.h"
@@ -472,6 +473,19 @@ raft_worker_open_store(char *error, Size size)
 	return store_open(rw.vfs, &config, &rw.store, error, size);
 }
 
+/* Such a copy may be outdated, which no peer can tell for a group without other replicas. */
+static void
+refuse_copy_of_running_server(void)
+{
+	if (XLogRecPtrIsInvalid(GetXLogReplayRecPtr(NULL)))
+		return;
+	(void) durable_unlink(NODEDB_MOVED_FILE, ERROR);	/* the next start needs no crash recovery */
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("the moved files may lack commits, because their server was not shut down"),
+			 errhint("Stop the original, and copy it again. Only if it had crashed before the copy, create \"" NODEDB_MOVED_FILE "\" again and restart.")));
+}
+
 /*
  * This server was a member when it stopped: prove that it still is the same one, and start. Nothing is written before the log has proved to be whole,
  * and nothing else is begun before the node port is open: until then this server can refuse to take part without harm.
@@ -488,12 +502,14 @@ resume_member(uint64 inode)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("the log in \"%s\" belongs to another PostgreSQL server", rw.dir),
 				 errhint("Each server needs a log directory of its own (nodedb.directory).")));
-	if (store_identity_is_copy(&rw.identity, inode) && !has_moved)
+	if (store_identity_is_copy(&rw.identity, inode) && has_moved)
+		refuse_copy_of_running_server();
+	else if (store_identity_is_copy(&rw.identity, inode))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this data directory is a copy of node %u's data directory", rw.identity.node),
 				 errdetail("The identity file in \"%s\" is not the original file.", rw.dir),
-				 errhint("If you have moved the stopped node, create the file \"" NODEDB_MOVED_FILE "\" in the data directory and restart. "
+				 errhint("If you are moving the node, and stopped it before the copy, create the file \"" NODEDB_MOVED_FILE "\" in the data directory and restart. "
 						 "To read a backup, create \"" NODEDB_RESTORED_FILE "\" instead, or call nodedb.adopt_cluster(). "
 						 "Otherwise, remove node %u with nodedb.remove_node() on another node, and join from a new data directory.",
 						 rw.identity.node)));
