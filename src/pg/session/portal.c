@@ -3,28 +3,15 @@
  */
 #include "portal.h"
 
+#include "util/next_message.h"
+
 #include "nodes/plannodes.h"
 #include "tcop/tcopprot.h"
-
-/* Of libpq/libpq.h, which wants headers of GSSAPI that need not be installed. */
-extern bool pq_buffer_remaining_data(void);
-extern int	pq_peekbyte(void);
-extern void pq_startmsgread(void);
-extern void pq_endmsgread(void);
 
 bool
 portal_is_last(Portal portal)
 {
-	bool		sync;
-
-	if (!portal->visible)
-		return true;
-	if (!pq_buffer_remaining_data())
-		return false;
-	pq_startmsgread();
-	sync = pq_peekbyte() == 'S';
-	pq_endmsgread();
-	return sync;
+	return !portal->visible || next_message_type() == 'S';
 }
 
 PlannedStmt *

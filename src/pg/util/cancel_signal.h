@@ -9,7 +9,7 @@
 #include "miscadmin.h"
 #include "utils/timeout.h"
 
-/* These pass a cancel that a commit has held on to the next statement of the same query string. */
+/* These pass a cancel that a commit has held on to the next statement of its query or pipeline. */
 extern void cancel_signal_after_commit(void);
 extern void cancel_signal_before_statement(void);
 

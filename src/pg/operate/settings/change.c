@@ -126,6 +126,7 @@ void settings_utility(UtilityCall *call)
 		return;
 	}
 	version = commit_command(set, value);
+	HOLD_CANCEL_INTERRUPTS(); /* an error would deny the change, and the wait has a time limit */
 	/*
 	 * Auditing libraries must see the command. But RESET would remove the line with the cluster's
 	 * base, and RESET ALL also this node's addresses.
@@ -137,6 +138,8 @@ void settings_utility(UtilityCall *call)
 						 errhint("Reset them by name on each node.")));
 	sync_request();
 	calls_await_version(version, false);
+	QueryCancelPending = false;
+	RESUME_CANCEL_INTERRUPTS();
 }
 
 /* ---- functions ---- */
