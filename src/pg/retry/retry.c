@@ -499,6 +499,8 @@ retry_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, 
 void
 retry_at_xact(XactEvent event)
 {
+	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_ABORT)
+		cancel_signal_forget();
 	if (event == XACT_EVENT_ABORT)
 		cancel_held = false;	/* an error takes back every hold */
 	else if (event == XACT_EVENT_COMMIT && cancel_held)

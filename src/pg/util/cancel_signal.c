@@ -28,6 +28,11 @@ void cancel_signal_after_commit(void)
 	is_in_pipeline = next_message_type() == 'P' || next_message_type() == 'B';
 }
 
+void cancel_signal_forget(void)
+{
+	is_in_pipeline = false;
+}
+
 void cancel_signal_before_statement(void)
 {
 	if (canceled_query == 0 || ActivePortal == NULL)
