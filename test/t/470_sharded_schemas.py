@@ -419,6 +419,14 @@ def set_tablespace_waits_for_writers_without_a_deadlock(c):
             poll("its wait", lambda: c.execute(2, waiting))
             p.sharded.execute(f"UPDATE firm SET name = name WHERE t = {second}; COMMIT")
             move.result()
+        p.run("CREATE INDEX gone ON firm (name)")
+        for kind, name in ("INDEX", "gone"), ("TABLE", "firm"):
+            p.sharded.execute(f"BEGIN; DROP {kind} {name} CASCADE")
+            move = pool.submit(c.execute, 2,
+                               f"ALTER {kind} IF EXISTS space.{name} SET TABLESPACE pg_default")
+            poll("its wait", lambda: c.execute(2, waiting))
+            p.sharded.execute("COMMIT")
+            move.result()
 
 
 @test

@@ -328,6 +328,8 @@ static void lock_sharded(Oid relid, LOCKMODE local_mode)
 	if (IsTransactionBlock())
 		session_before_utility();
 	(void) table_locks_exclude_writers(relid, local_mode, TABLE_LOCK_QUEUE);
+	if (get_rel_name(relid) == NULL)
+		return; /* it was dropped during the wait */
 	foreach (cell, find_inheritance_children(relid, NoLock))
 		(void) exclude_writers(lfirst_oid(cell), local_mode, TABLE_LOCK_QUEUE);
 }

@@ -141,7 +141,7 @@ static bool attach_hash_partition(const UtilityCall *call, AlterTableStmt *stmt)
 	return true;
 }
 
-/* Runs the part of the command that PostgreSQL accepts, and returns the locked relation. */
+/* Runs the part of the command that PostgreSQL accepts. Returns what the name means by then. */
 static Oid run_rest(const UtilityCall *call, AlterTableStmt *stmt, AlterTableStmt *rest)
 {
 	Oid relid = InvalidOid;
@@ -179,7 +179,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
 	relid = run_rest(call, stmt, &rest);
-	foreach (cell, for_shards)
+	foreach (cell, is_sharded(relid) ? for_shards : NIL)
 		alter_shards(call, relid, lfirst(cell), mode);
 	return true;
 }
@@ -210,7 +210,7 @@ static bool alter_index(const UtilityCall *call, AlterTableStmt *stmt)
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
 	index = run_rest(call, stmt, &rest);
-	foreach (cell, for_shards)
+	foreach (cell, is_sharded(IndexGetRelation(index, true)) ? for_shards : NIL)
 	{
 		const AlterTableCmd *cmd = lfirst(cell);
 
