@@ -265,6 +265,19 @@ def waiting_commands_run_after_the_whole_build(c):
 
 
 @test
+def drop_that_overtakes_a_builder_is_refused(c):
+	make(c, "CREATE TABLE overtaken (a int)")
+	with Session(c, 1) as session:
+		def run():
+			session.start("CREATE INDEX CONCURRENTLY overtaken_a ON overtaken (a)")
+			poll("the other builders", lambda: c.value(3, "SELECT count(*) FROM nodedb.index_builds WHERE state = 'valid'") == "2", SECONDS)
+			fails("55006", overtake, c, 3, "DROP INDEX overtaken_a")
+		waiting_for(c, 1, run)
+		equal(session.end(), "ok")
+	valid_everywhere(c, "overtaken_a")
+
+
+@test
 def drop_before_the_last_step_is_no_internal_error(c):
 	make(c, "CREATE TABLE raced (a int)")
 	for unique, mode in (("UNIQUE", "ACCESS"), ("", "ROW")):

@@ -28,6 +28,7 @@
 #include "foreign_data.h"
 #include "gather.h"
 #include "global_index.h"
+#include "index_await.h"
 #include "grant_locks.h"
 #include "index_digest.h"
 #include "index_early.h"
@@ -257,6 +258,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (ddl_is_extension(c->stmt))
 		ddl_extension_check(c->stmt);
 	script_describe(c);
+	index_await_refuse_drop(c->stmt);
 	ddl_roles_check(c->stmt);
 	ddl_settings_check(c->stmt);
 	ddl_add_schema_keys(c->confined ? NULL : c->stmt);

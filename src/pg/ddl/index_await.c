@@ -14,6 +14,7 @@
  */
 #include "index_await.h"
 
+#include "index_unshared.h"
 #include "table_locks.h"
 
 #include "hooks.h"
@@ -24,6 +25,7 @@
 #include "util/subtransaction.h"
 
 #include "access/heapam.h"
+#include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
@@ -37,16 +39,37 @@
 #define ROUNDS 5
 #define ROUND_MS 1000 /* for which the tables are left to the build */
 
-static char *column_text(Relation builds, HeapTuple row, const char *name)
+/* A row of nodedb.index_builds. This node may lack the relations. */
+typedef struct BuildRow
+{
+	Oid table;
+	Oid index;
+	const char *state;
+} BuildRow;
+
+static char *column_text(Relation builds, TupleTableSlot *slot, const char *name)
 {
 	bool is_null;
 
-	return TextDatumGetCString(heap_getattr(row, get_attnum(RelationGetRelid(builds), name),
-											RelationGetDescr(builds), &is_null));
+	return TextDatumGetCString(
+		slot_getattr(slot, get_attnum(RelationGetRelid(builds), name), &is_null));
+}
+
+static BuildRow read_row(Relation builds, TupleTableSlot *slot)
+{
+	Oid schema = get_namespace_oid(column_text(builds, slot, "schema"), true);
+	BuildRow row = {.table = get_relname_relid(column_text(builds, slot, "table_name"), schema),
+					.index = get_relname_relid(column_text(builds, slot, "name"), schema),
+					.state = column_text(builds, slot, "state")};
+
+	/* In the last step of a global key, only a row without a table is left. */
+	if (!OidIsValid(row.table))
+		row.table = IndexGetRelation(row.index, true);
+	return row;
 }
 
 /* A query would become a part of the client's transaction. */
-static bool has_running_build(const DdlCommand *c)
+static bool has_row(bool (*matches)(BuildRow row, const void *arg), const void *arg)
 {
 	Relation builds =
 		try_table_open(get_relname_relid("index_builds", nodedb_schema_oid()), AccessShareLock);
@@ -59,27 +82,25 @@ static bool has_running_build(const DdlCommand *c)
 	scan = heap_beginscan(builds, SnapshotSelf, 0, NULL, NULL, SO_TYPE_SEQSCAN);
 	slot = table_slot_create(builds, NULL);
 	while (!found && heap_getnextslot(scan, ForwardScanDirection, slot))
-	{
-		HeapTuple row = ExecFetchSlotHeapTuple(slot, false, NULL);
-		Oid table = get_relname_relid(column_text(builds, row, "table_name"),
-									  get_namespace_oid(column_text(builds, row, "schema"), true));
-
-		/* The build cannot finish before a transaction that has written the table. */
-		found = list_member_oid(c->relations, table) &&
-				table_locks_local_mode(table) < RowExclusiveLock &&
-				strcmp(column_text(builds, row, "state"), "unwanted") != 0;
-	}
+		found = matches(read_row(builds, slot), arg);
 	ExecDropSingleTupleTableSlot(slot);
 	heap_endscan(scan);
 	table_close(builds, AccessShareLock);
 	return found;
 }
 
+/* A build cannot finish before a transaction that has written its table. */
+static bool is_awaited(BuildRow row, const void *tables)
+{
+	return list_member_oid(tables, row.table) && strcmp(row.state, "unwanted") != 0 &&
+		   table_locks_local_mode(row.table) < RowExclusiveLock;
+}
+
 static bool builds_end_soon(const DdlCommand *c, TimestampTz began)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), ROUND_MS);
 
-	while (has_running_build(c))
+	while (has_row(is_awaited, c->relations))
 	{
 		TimestampTz now = GetCurrentTimestamp();
 
@@ -120,8 +141,8 @@ bool index_await_builds(DdlCommand *c)
 
 	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || c->call == NULL ||
 		c->call->context != PROCESS_UTILITY_TOPLEVEL || ActivePortal == NULL ||
-		commit_reserving() != 0 || !ddl_locks_relations(c) || !has_running_build(c) ||
-		!ddl_may_reserve(c))
+		commit_reserving() != 0 || !(ddl_locks_relations(c) || IsA(c->stmt, RenameStmt)) ||
+		!has_row(is_awaited, c->relations) || !ddl_may_reserve(c))
 		return false;
 	session_before_utility();
 	if (release_snapshot())
@@ -130,4 +151,28 @@ bool index_await_builds(DdlCommand *c)
 	EnsurePortalSnapshotExists();
 	AcceptInvalidationMessages();
 	return true;
+}
+
+static bool is_unfinished(BuildRow row, const void *index)
+{
+	return row.index == *(const Oid *) index &&
+		   (strcmp(row.state, "waiting") == 0 || strcmp(row.state, "building") == 0);
+}
+
+void index_await_refuse_drop(const Node *stmt)
+{
+	const DropStmt *drop = (const DropStmt *) stmt;
+	ListCell *cell;
+
+	foreach (cell, IsA(stmt, DropStmt) && drop->removeType == OBJECT_INDEX ? drop->objects : NIL)
+	{
+		Oid index = RangeVarGetRelid(makeRangeVarFromNameList(lfirst(cell)), NoLock, true);
+
+		if (OidIsValid(index) && index_unshared_is_build(index) && has_row(is_unfinished, &index))
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+							errmsg("cannot drop index \"%s\" while it is being built",
+								   get_rel_name(index)),
+							errdetail("A node that has not finished would create it again."),
+							errhint("Cancel the build, or wait for it. See nodedb.index_builds.")));
+	}
 }
