@@ -240,6 +240,7 @@ def run_events(c, sizes):
             print("# %s (%.0f s)" % (current_event, time.monotonic() - began), flush=True)
         for process in WATCHED:
             sizes[process].append(size(c, process))
+        print("# MB:", {process: sizes[process][-1].megabytes for process in WATCHED}, flush=True)
 
 
 def fill_certifiers(c):
