@@ -12,6 +12,7 @@
 #include "catalog/pg_type.h"
 #include "state/member/conversion.h"
 #include "state/member/major_upgrade.h"
+#include "session/subscription.h"
 #include "state/applier/aside_list.h"
 #include "jobs/jobs.h"
 #include "operate/compare/compare.h"
@@ -124,6 +125,14 @@ void aside_list_note_change(void)
 }
 
 void aside_list_note_duplicate(void)
+{
+}
+
+void aside_list_request_comparison(void)
+{
+}
+
+void subscription_note_local_change(Oid relid)
 {
 }
 

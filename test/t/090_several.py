@@ -165,7 +165,7 @@ def each_event(c, hit, ok):
 
 @test
 def cancel_at_every_moment(c):
-	each_event(c, lambda session, event: session.connection.cancel(), EVENTS[3:])
+	each_event(c, lambda session, event: session.connection.cancel(), EVENTS[1:])
 
 
 @long_test
