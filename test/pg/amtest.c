@@ -18,6 +18,7 @@
 #include "operate/compare/compare.h"
 #include "operate/settings/settings.h"
 #include "state/member/damage.h"
+#include "state/replica/move_state.h"
 #include "state/replica/resharded.h"
 #include "state/member/databases.h"
 #include "state/member/disk_space.h"
@@ -129,6 +130,10 @@ void aside_list_note_duplicate(void)
 }
 
 void aside_list_request_comparison(void)
+{
+}
+
+void move_state_check_standby(Relation rel)
 {
 }
 
