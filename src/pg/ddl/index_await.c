@@ -3,8 +3,8 @@
  *
  * On one server, CREATE INDEX CONCURRENTLY holds a table lock from its start to its end. Here each
  * step locks the table separately (index_concurrent.c), so a waiting command would run between two
- * of them. The command therefore gives its locks back for as long as the build has rows in
- * nodedb.index_builds.
+ * of them. The command therefore releases its locks again, up to ROUNDS times, while the build has
+ * rows in nodedb.index_builds.
  *
  * Invariants:
  * 1. The command waits without a snapshot, which the builders would wait for in turn.
@@ -37,7 +37,7 @@
 
 #define POLL_MS 20
 #define ROUNDS 5
-#define ROUND_MS 1000 /* for which the tables are left to the build */
+#define ROUND_MS 1000 /* how long the command polls before it requests the locks again */
 
 /* A row of nodedb.index_builds. This node may lack the relations. */
 typedef struct BuildRow
@@ -68,7 +68,7 @@ static BuildRow read_row(Relation builds, TupleTableSlot *slot)
 	return row;
 }
 
-/* A query would become a part of the client's transaction. */
+/* Scans nodedb.index_builds directly, because a query would count as a read by the client. */
 static bool has_row(bool (*matches)(BuildRow row, const void *arg), const void *arg)
 {
 	Relation builds =
@@ -123,7 +123,7 @@ static bool lock_and_release(void *command)
 	return false;
 }
 
-/* Returns false if the transaction has another one, as in REPEATABLE READ or with a cursor. */
+/* Returns false if the transaction still has a snapshot, as in REPEATABLE READ. */
 static bool release_snapshot(void)
 {
 	if (ActiveSnapshotSet() && GetActiveSnapshot() == ActivePortal->portalSnapshot)

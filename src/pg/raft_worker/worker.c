@@ -479,7 +479,7 @@ refuse_copy_of_running_server(void)
 {
 	if (XLogRecPtrIsInvalid(GetXLogReplayRecPtr(NULL)))
 		return;
-	(void) durable_unlink(NODEDB_MOVED_FILE, ERROR);	/* the next start needs no crash recovery */
+	(void) durable_unlink(NODEDB_MOVED_FILE, ERROR);	/* after a clean restart, this check would pass */
 	ereport(ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("the moved files may lack commits, because their server was not shut down"),

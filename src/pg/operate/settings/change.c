@@ -126,7 +126,7 @@ void settings_utility(UtilityCall *call)
 		return;
 	}
 	version = commit_command(set, value);
-	HOLD_CANCEL_INTERRUPTS(); /* an error would deny the change, and the wait has a time limit */
+	HOLD_CANCEL_INTERRUPTS(); /* the change is committed, and the wait has a time limit */
 	/*
 	 * Auditing libraries must see the command. But RESET would remove the line with the cluster's
 	 * base, and RESET ALL also this node's addresses.
