@@ -153,12 +153,17 @@ def references_to_dropped_objects_stay_distinct(c):
     everywhere(c, "SELECT count(*) FROM keyed JOIN far USING (t, r, n)", "2")
 
 
-def number_used_on(c, node):
-    """An OID that only this node has given to a replicated table."""
+def advance_oids(c, node):
+    """Put this node's OID counter ahead of the others."""
     newest = "CREATE TEMP TABLE shift (); SELECT 'shift'::regclass::oid"
     highest = max(int(c.value(i, newest)) for i in c)
     while int(c.value(node, newest)) < highest + 50:
         c.execute(node, "CREATE TEMP TABLE shift (a text); DROP TABLE shift;" * 9)
+
+
+def number_used_on(c, node):
+    """An OID that only this node has given to a replicated table."""
+    advance_oids(c, node)
     c.execute(1, "CREATE TABLE taken%d ()" % node)
     return c.value(node, "SELECT 'taken%d'::regclass::oid" % node)
 
@@ -262,6 +267,31 @@ def a_dump_with_references_to_dropped_objects_restores(c):
                    check=True, stdout=subprocess.DEVNULL)
     c.execute(2, "DELETE FROM restored WHERE n = 7")
     everywhere(c, "SELECT sum(n) FROM restored", "8")
+
+
+@test
+def a_restore_stores_a_number_that_has_a_stand_in(c):
+    """Node 1 replaces the OIDs of its two local tables. One of them is gone at the restore."""
+    for table, group in (("displaced", 1), ("displaced_far", 2)):
+        create(c, table, "t regclass PRIMARY KEY, n int", group)
+        advance_oids(c, 1)
+        c.execute(1, "CREATE TABLE gone () USING heap; CREATE TABLE stays () USING heap")
+        numbers = c.execute(1, "SELECT 'gone'::regclass::oid, 'stays'::regclass::oid")[0]
+        insert = "INSERT INTO %s VALUES ('%s', 0), ('%s', 0)" % (table, *numbers)
+        c.execute(2, insert)
+        c.execute(1, "SELECT txid_current(), t FROM " + table)  # records the stand-ins
+        c.execute(1, "DROP TABLE gone")
+        with c.connect(1) as session:
+            session.execute("SET check_function_bodies = off; BEGIN; " + insert)
+            equal(session.execute("SELECT t::oid FROM %s ORDER BY 1 LIMIT 2" % table),
+                  [(number,) for number in numbers])
+            session.execute("COMMIT")
+        for node in c:
+            c.execute(node, "UPDATE %s SET n = n + 1" % table)
+        c.execute(1, "DROP TABLE stays")
+        fails("23505", c.execute, 1, insert)
+        everywhere(c, "SELECT sum(n) || '/' || count(DISTINCT t) FROM " + table, "12/4")
+        c.execute(3, "DELETE FROM " + table)
 
 
 @long_test

@@ -166,7 +166,7 @@ static uint64 token_of(ValueUse use, const NameCatalog *catalog, Oid object)
 
 	if (use == VALUE_FOR_ROW)
 		return value_tokens_store(catalog, object);
-	token = use == VALUE_FOR_SIMILAR ? 0 : value_tokens_find(catalog, object);
+	token = use == VALUE_FOR_SIMILAR ? 0 : value_tokens_of_missing(catalog, object);
 	/* A number may belong to an object that was dropped before there were tokens. */
 	if (use >= VALUE_FOR_KEY && value_token_is_number(token))
 		return FirstNormalObjectId;
@@ -189,12 +189,15 @@ static void put_dangling(ValueEncoder *encoder, const NameCatalog *catalog, Oid 
 /* A dump's number for a dropped table can be the OID of a TOAST table here, for example. */
 static bool is_plain_number(ValueUse use, const NameCatalog *catalog, Oid object)
 {
+	/* A row of a remote table goes to its branch before it goes into the write set. */
+	bool may_store = use == VALUE_FOR_ROW || (use == VALUE_FOR_PEER && MyBackendType == B_BACKEND);
+
 	if (catalog->relation != RelationRelationId || object < FirstNormalObjectId ||
 		nodedb_relid_is_distributed(object))
 		return false;
-	if (value_tokens_find(catalog, object) == object)
+	if (value_tokens_find(catalog, object) != 0)
 		return true;
-	if (use != VALUE_FOR_ROW || value_objects_restores_number == NULL ||
+	if (!may_store || value_objects_restores_number == NULL ||
 		!value_objects_restores_number(object))
 		return false;
 	value_tokens_claim(catalog, object);

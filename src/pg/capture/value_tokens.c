@@ -123,6 +123,17 @@ static bool exclude_sweep(Oid object)
 	return take_lock(value_tokens_lock_tag(value_tokens_partition(object)), AccessShareLock);
 }
 
+/* Like recorded_oid(), but the mapping stays until the transaction ends. */
+static Oid hold_recorded_oid(Oid catalog, uint64 token)
+{
+	Oid object;
+
+	do
+		object = recorded_oid(catalog, token);
+	while (OidIsValid(object) && exclude_sweep(object));
+	return object;
+}
+
 /* ---- choices ---- */
 
 pg_noreturn static void raise_ambiguous(const RecordedToken *mapping)
@@ -233,6 +244,26 @@ uint64 value_tokens_find(const NameCatalog *catalog, Oid object)
 	return choice != NULL ? choice->mapping.token : token;
 }
 
+/*
+ * The token of an OID whose number has a stand-in, or 0 if it has none. The token ends with the OID,
+ * and depends only on recorded mappings, so a row's keys and its value agree before it is chosen.
+ */
+static uint64 displaced_token(Oid catalog, Oid object)
+{
+	uint64 token = object;
+
+	while (OidIsValid(hold_recorded_oid(catalog, token)))
+		token = (token + (UINT64CONST(1) << 32)) | HASH_TOKEN_FLAG;
+	return token == object ? 0 : token;
+}
+
+uint64 value_tokens_of_missing(const NameCatalog *catalog, Oid object)
+{
+	uint64 token = value_tokens_find(catalog, object);
+
+	return token != 0 ? token : displaced_token(catalog->relation, object);
+}
+
 static bool is_available(const NameCatalog *catalog, Oid object, uint64 token)
 {
 	uint64 assigned = value_tokens_find(catalog, object);
@@ -276,6 +307,8 @@ static Oid choose_stand_in(const NameCatalog *catalog, uint64 token)
 	uint64 seed = GetSystemIdentifier() + (IsSharedRelation(catalog->relation) ? 0 : MyDatabaseId);
 	Oid object = STAND_INS_START | (Oid) nd_checksum(&token, sizeof(token), seed);
 
+	if (value_tokens_find(catalog, (Oid) token) == token) /* from displaced_token() */
+		object = (Oid) token;
 	while (!is_available(catalog, object, token))
 		object = STAND_INS_START | (object + 1);
 	choose(catalog->relation, object, token);
@@ -288,9 +321,7 @@ Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_nu
 
 	if (token < FirstNormalObjectId)
 		return (Oid) token;
-	do
-		object = recorded_oid(catalog->relation, token);
-	while (OidIsValid(object) && exclude_sweep(object));
+	object = hold_recorded_oid(catalog->relation, token);
 	if (OidIsValid(object))
 		return object;
 	if (!value_token_is_number(token) ||
@@ -303,29 +334,18 @@ Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_nu
 
 uint64 value_tokens_store(const NameCatalog *catalog, Oid object)
 {
-	Choice *choice;
 	uint64 token;
-	Oid stand_in;
 
 	(void) exclude_sweep(object);
 	token = recorded_token(catalog->relation, object);
 	if (token != 0)
 		return token;
-	choice = find_choice(catalog->relation, object);
-	if (choice != NULL)
+	token = value_tokens_of_missing(catalog, object);
+	if (token != 0)
 	{
-		choose(catalog->relation, object, choice->mapping.token);
-		return choice->mapping.token;
+		choose(catalog->relation, object, token);
+		return token;
 	}
-	stand_in = recorded_oid(catalog->relation, object);
-	if (OidIsValid(stand_in))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			 errmsg("cannot replicate a value that refers to missing %s %u", catalog->noun, object),
-			 errdetail("This node stores that number as %u, because an object had that OID.",
-					   stand_in),
-			 errhint("Use %u instead, or store the number in a column of type oid.", stand_in)));
 	keep_from_objects(catalog, object);
 	return object;
 }

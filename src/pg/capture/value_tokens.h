@@ -10,6 +10,7 @@
  * - The token of any other number is that number. It maps to itself if the node has no other use for
  *   that OID.
  * - Any other token maps to a *stand-in*, which is an unused OID that the node chooses.
+ * - If a number has a stand-in, the OID with that number gets a token like a dropped object's.
  */
 #ifndef NODEDB_VALUE_TOKENS_H
 #define NODEDB_VALUE_TOKENS_H
@@ -34,12 +35,11 @@ static inline bool value_token_is_number(uint64 token)
 
 /* The token that was assigned to this OID, or 0 if there is none. */
 extern uint64 value_tokens_find(const NameCatalog *catalog, Oid object);
-/*
- * The token of an OID that names no object, for a new row. Raises an error if this node would not
- * map that token back to the OID.
- */
+/* The token that storing this OID would use, or 0 if that is its number and needs no mapping. */
+extern uint64 value_tokens_of_missing(const NameCatalog *catalog, Oid object);
+/* The token of an OID that names no object, for a new row. This node maps it back to the OID. */
 extern uint64 value_tokens_store(const NameCatalog *catalog, Oid object);
-/* Make an OID stand for its own number, although a node-local object has it. */
+/* Make an OID stand for a token, although a node-local object has it. */
 extern void value_tokens_claim(const NameCatalog *catalog, Oid object);
 /* This node's OID for a token. With `keeps_number`, a number gets no new stand-in. */
 extern Oid value_tokens_resolve(const NameCatalog *catalog, uint64 token, bool keeps_number);
