@@ -10,6 +10,7 @@ import time
 from harness import (PACE, equal, fails, fixture, long_test, main, needs, poll, same_everywhere,
                      setup, test)
 from damage import a_round, behind_its_back, wait_repaired
+from scenario import Session, local, release, stop_applier, stopped
 from workers import stop_when_idle
 
 setup(nodes=3, init_options="data_groups => 2", conf=["nodedb.compare_rate = 1GB"])
@@ -218,6 +219,31 @@ def rebuild_mends_it(c):
     a_round(c)
     a_round(c)
     equal(differences(c), [])
+
+
+@long_test
+def a_lagging_node_requests_a_round(c):
+    """That node has not yet applied the end of the previous round."""
+    lagging = 1 + c.leader(1) % 3
+    other = 1 + lagging % 3
+    ended = "SELECT round FROM nodedb.comparison WHERE schema IS NULL"
+    before = a_round(c)
+    with Session(c, lagging) as session:
+        c.execute(other, "UPDATE nodedb.comparison SET schema = 'zzz'")
+        c.wait_caught_up()
+        stop_applier(c, lagging, "apply-read")
+        try:
+            c.execute(other, "UPDATE nodedb.comparison SET schema = NULL")
+            stopped(c, lagging, "apply-read")
+            session.start("SELECT nodedb.compare_tables()")
+            poll("the request", lambda: local(c, lagging, """
+                SELECT wait_event FROM pg_stat_activity
+                WHERE pid = $1 AND query LIKE '%compare_tables%'""", session.pid))
+        finally:
+            stop_applier(c, lagging, "")
+            release(c, lagging, "apply-read")
+        equal(session.end(), "ok")
+    poll("another round", lambda: c.value(other, ended) not in (None, before), 90)
 
 
 @needs(equal_tables_are_equal)

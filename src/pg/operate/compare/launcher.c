@@ -9,6 +9,8 @@
 #include "util/commit_action.h"
 #include "internal.h"
 #include "state/replica/replicas.h"
+#include "placement.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "shmem.h"
 #include "state/member/node_properties.h"
@@ -151,6 +153,8 @@ Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 	if (nodedb_compare_rate == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot compare tables because nodedb.compare_rate is 0")));
+	/* On a lagging node, a round that has ended would satisfy the request. */
+	read_know(PLACEMENT_DEFAULT);
 	compare_request();
 	PG_RETURN_VOID();
 }
