@@ -134,9 +134,10 @@ void node__take_gossip(NodeGroup *g, NdNodeId from, const WireGossip *gossip)
 	}
 	if (g->id == ND_GROUP_META)
 		node__take_recall(g->node, from, gossip);
+	if (p != NULL)
+		node__remember(g, p, gossip);
 	if (p == NULL || gossip->recall || gossip->recalls)
 		return;
-	node__remember(g, p, gossip);
 	p->stored = gossip->stored;
 	p->first = gossip->first;
 	p->wants = gossip->wants;

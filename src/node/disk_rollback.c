@@ -13,8 +13,9 @@
  *   stored  the index up to which its log was durable and committed (from gossip)
  *   acked   what it acknowledged to this node as the leader of `term`; lost at a restart
  *
- * Gossip goes to all members once per election timeout. The remembered values are written with the
- * next flush, as the otherwise unused checkpoint of group 0.
+ * Gossip goes to a group's replicas once per election timeout. A group's only replica reports these
+ * values to all members instead. They are written with the next flush, as the otherwise unused
+ * checkpoint of group 0.
  *
  * Invariants:
  * 1. Every remembered value was durable when it was reported. A log is truncated at its end only
@@ -34,6 +35,7 @@
  * - A joining node has promised nothing, so it does not wait for answers.
  * - A rollback that is more recent than the last gossip (a few election timeouts) is detected only
  *   by the leader of that term, if it is still running.
+ * - A node that has once given up a replica of the group is checked only by its term.
  * - If all nodes that remember are gone, this file detects nothing. When a node with the lost
  *   entries returns, its group stops where the logs differ (core/raft/append.c).
  * - If all nodes were rolled back to the same moment, they agree. That is a restore of the cluster.
@@ -82,6 +84,20 @@ void node__remember(NodeGroup *g, GroupPeer *p, const WireGossip *gossip)
 	if (gossip->stored > p->past_stored)
 		p->past_stored = gossip->stored;
 	g->node->past_changed = true;
+}
+
+/* With `recalls`, no release takes this for the gossip of a fellow replica. */
+void node__report_if_alone(NodeGroup *g, const WireGossip *gossip)
+{
+	const GroupPlacement *placed = node__placement(g);
+	WireGossip report = {.group = g->id,
+						 .stored = gossip->stored,
+						 .no_space = gossip->no_space,
+						 .term = gossip->term,
+						 .recalls = true};
+
+	if (placed != NULL && placed->count == 1)
+		node__broadcast(g->node, node__item_gossip, &report);
 }
 
 static void put_past(const Node *n, NdBuf *out)

@@ -641,6 +641,7 @@ void		node__want_formats(const Node *n, WireMeta *m);	/* at the leader of group 
 /* disk_rollback.c */
 NdStatus	node__read_past(Node *n);	/* at the start, all groups are there */
 void		node__keep_past(Node *n);
+void		node__report_if_alone(NodeGroup *g, const WireGossip *gossip);
 void		node__remember(NodeGroup *g, GroupPeer *p, const WireGossip *gossip);
 void		node__disk_rollback_begin(Node *n);
 void		node__disk_rollback_ticks(Node *n);

@@ -191,8 +191,10 @@ void node__put_question(NodeGroup *g, uint64_t shown_wanted, uint64_t prepared_w
 	w.shown_wanted = shown_wanted;
 	w.prepared_wanted = prepared_wanted;
 	g->gossip_due = false;
-	if (!node__is_outside(g))
-		node__send_to_placed(g, node__item_gossip, &w);
+	if (node__is_outside(g))
+		return;
+	node__send_to_placed(g, node__item_gossip, &w);
+	node__report_if_alone(g, &w);
 }
 
 /* It wants to hear that its wish was heard, and how far this log goes back. */

@@ -432,6 +432,37 @@ static void a_removed_node_is_replaced(void **state)
 		}
 }
 
+/* Only the group's own log changes after the disk is copied. */
+static void an_outdated_disk_of_the_only_replica_is_refused(void **state)
+{
+	NdNodeId id;
+	MemVfs *outdated;
+	uint64_t applied;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	id = node_in(2, REPLICA_READY);
+	commit_at(id, 2);
+	run_ticks(3 * KIT_ELECTION);
+	kit_stop(kit, id, true);
+	start_node(id);
+	run_ticks(10 * KIT_ELECTION);
+	assert_false(node_failed(node_of(id), NULL));
+	outdated = memvfs_clone_durable(kit->nodes[id].disk);
+	applied = kit->nodes[id].applied[2];
+	commit_at(id, 2);
+	run_ticks(2 * KIT_ELECTION);
+	kit_stop(kit, id, true);
+	memvfs_destroy(kit->nodes[id].disk);
+	kit->nodes[id].disk = outdated;
+	kit->nodes[id].applied[2] = applied;
+	start_node(id);
+	kit_settle(kit);
+	assert_true(node_failed(node_of(id), NULL));
+	assert_non_null(strstr(node_failure(node_of(id)), "its log of group 2"));
+}
+
 static void the_last_replica_is_never_removed(void **state)
 {
 	NdNodeId holder;
@@ -889,6 +920,7 @@ int main(void)
 		TEST(an_outcome_leaves_out_the_remote_parts),
 		TEST(a_replica_waits_for_the_other_groups),
 		TEST(a_removed_node_is_replaced),
+		TEST(an_outdated_disk_of_the_only_replica_is_refused),
 		TEST(the_last_replica_is_never_removed),
 		TEST(joining_nodes_fill_short_groups_and_then_need_a_rebalance),
 		TEST(a_new_group_starts_on_its_nodes),

@@ -473,7 +473,7 @@ raft_worker_open_store(char *error, Size size)
 	return store_open(rw.vfs, &config, &rw.store, error, size);
 }
 
-/* Such a copy may be outdated, which no peer can tell for a group without other replicas. */
+/* Such a copy may be outdated, and the peers learn only periodically how far a group without other replicas is. */
 static void
 refuse_copy_of_running_server(void)
 {
