@@ -244,6 +244,16 @@ static void a_request_that_restarts_between_the_rounds_makes_no_victim(void **st
 	assert_string_equal(kit_events(), "");
 }
 
+static void a_request_whose_number_is_not_published_yet_makes_no_victim(void **state)
+{
+	(void) state;
+	add_wait(21, 20, 10);
+	add_wait(31, 90, 1000)->number = 1;
+	add_edge(21, 31, 0)->blocker_number = 2;
+	add_edge(31, 21, 0);
+	expect_verdicts("restart 31");
+}
+
 static void an_upgrade_passes_the_request_that_waits_for_it(void **state)
 {
 	(void) state;
@@ -354,6 +364,7 @@ int main(void)
 		KIT_TEST(a_coarse_lock_is_passed),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
 		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
+		KIT_TEST(a_request_whose_number_is_not_published_yet_makes_no_victim),
 		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),
 		KIT_TEST(a_silent_node_is_left_out),
 		KIT_TEST(a_report_is_bounded),

@@ -181,6 +181,12 @@ static void end_search(Search *s)
 	nd_free(s->stack);
 }
 
+/* A process that has restarted its request publishes the new, higher number a moment later. */
+static bool is_to_request(const LockEdge *edge, const LockWait *blocker)
+{
+	return blocker->number != 0 && edge->blocker_number >= blocker->number;
+}
+
 static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockWait *wait,
 				  const LockEdge *edge)
 {
@@ -191,8 +197,7 @@ static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockWait 
 		arc.to = NONE;
 	else if (edge->flags & LOCKS_EDGE_COARSE)
 		arc.kind = MUTANT(LOCKS_COARSE_CYCLE_FAILS) ? ARC_HARD : ARC_COARSE;
-	else if (arc.to != NONE && edge->blocker_number != 0 &&
-			 edge->blocker_number == now->waits[arc.to].number)
+	else if (arc.to != NONE && is_to_request(edge, &now->waits[arc.to]))
 		arc.kind = ARC_PENDING;
 	else if ((edge->flags & LOCKS_EDGE_LOCAL) && arc.to != NONE &&
 			 node_of_process(wait) == node_of_process(&now->waits[arc.to]))

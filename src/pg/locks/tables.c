@@ -299,6 +299,7 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 	row_locks_settle();
 	if (wait != TABLE_LOCK_NOWAIT)
 		lock_waiting_begin((LockWait){.kind = LOCK_WAIT_TABLE,
+									  .number = lock_owner_next_number(),
 									  .mode = request.spec.mode,
 									  .table = request.spec.table,
 									  .timeout_ms = wait == TABLE_LOCK_YIELD ? LOCKS_YIELDING : 0});
