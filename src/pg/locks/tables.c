@@ -256,9 +256,13 @@ static void make_attempt(void *arg)
 	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
 	lock_events_slot()->note = request->note;
 	request->number = lock_owner_ask(LOCKS_TABLE_GROUP, &request->spec, false);
-	lock_events_wake_worker();
 	if (request->wait != TABLE_LOCK_NOWAIT)
+	{
 		lock_waiting_set_number(request->number);
+		/* The end of the previous attempt's pin must not restart this one too. */
+		(void) lock_waiting_take_verdict(LOCKS_RESTART);
+	}
+	lock_events_wake_worker();
 	while (!advance_request(request))
 	{
 		InvalidateCatalogSnapshot();
