@@ -141,6 +141,7 @@ def a_change_that_would_stop_a_node_is_refused(c: Cluster) -> None:
                             ("max_connections = 2", "less than"),
                             ("max_locks_per_transaction = 100000000", "memory"),
                             ("max_replication_slots = 0", "at least 1"),
+                            ("max_files_per_process = 64", "at least 100"),
                             ("nodedb.max_groups = 1", "")):
         error = fails("22023", c.execute, 2, "ALTER SYSTEM SET " + command)
         assert reason in (error.detail or ""), error

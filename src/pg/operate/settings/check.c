@@ -24,6 +24,8 @@
 #include "utils/builtins.h"
 #include "utils/varlena.h"
 
+#define OPEN_FILES_MIN 100 /* PostgreSQL needs 58 besides those that the postmaster has open */
+
 typedef struct Attempt
 {
 	void (*run)(void *arg);
@@ -142,6 +144,8 @@ static void check_later_use(const char *name, const char *value)
 		load_libraries(value, true);
 	else if (strcmp(name, "nodedb.max_groups") == 0)
 		require_at_least(name, value, (int) pg_atomic_read_u32(&nodedb_shared->n_groups));
+	else if (strcmp(name, "max_files_per_process") == 0)
+		require_at_least(name, value, OPEN_FILES_MIN);
 	else if (strcmp(name, "max_replication_slots") == 0)
 		require_at_least(name, value, Max(count_slots(false), 1)); /* a node copy needs one */
 	else if (strcmp(name, "wal_level") == 0 && pg_strcasecmp(value, "logical") != 0 &&
