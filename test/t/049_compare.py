@@ -10,6 +10,7 @@ import time
 from harness import (PACE, equal, fails, fixture, long_test, main, needs, poll, same_everywhere,
                      setup, test)
 from damage import a_round, behind_its_back, wait_repaired
+from lock_sessions import Load
 from scenario import Session, local, release, stop_applier, stopped
 from workers import stop_when_idle
 
@@ -219,6 +220,17 @@ def rebuild_mends_it(c):
     a_round(c)
     a_round(c)
     equal(differences(c), [])
+
+
+@long_test
+def requests_do_not_conflict(c):
+    """Neither with each other, nor with the steps of a round."""
+    before = int(a_round(c))
+    with Load(c, list(c), "SELECT nodedb.compare_tables()") as load:
+        while int(c.value(1, "SELECT round FROM nodedb.comparison")) < before + 2:
+            load.advance()
+    poll("the last round", lambda: c.execute(
+        1, "SELECT FROM nodedb.comparison WHERE schema IS NULL AND due > now()"), 120)
 
 
 @long_test

@@ -369,8 +369,15 @@ session_take_kick(ErrorData *edata)
 void
 session_emit_log(ErrorData *edata)
 {
-	if (edata->elevel < ERROR || nodedb_shared == NULL || AmBackgroundWorkerProcess() || MyProc == NULL)
+	if (edata->elevel < ERROR || nodedb_shared == NULL || MyProc == NULL)
 		return;
+	if (AmBackgroundWorkerProcess())
+	{
+		/* Its error may reach a client (databases_run()), which has canceled nothing. */
+		if (is_kick(edata) || is_unannounced_kick(edata))
+			conflict_turn_into_kicked(edata);
+		return;
+	}
 	lock_waiting_explain(edata);
 	lock_upgrade_explain(edata);
 	if (edata->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN && lock_sessions_lost())

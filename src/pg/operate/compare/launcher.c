@@ -7,6 +7,7 @@
 #include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "util/commit_action.h"
+#include "util/subtransaction.h"
 #include "internal.h"
 #include "state/replica/replicas.h"
 #include "placement.h"
@@ -17,6 +18,7 @@
 
 #include "executor/spi.h"
 #include "fmgr.h"
+#include "miscadmin.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
@@ -24,6 +26,7 @@ PG_FUNCTION_INFO_V1(nodedb_compare_tables);
 
 /* How long it can take for the row that requests a round to commit and become visible. */
 #define ASKED_MS 5000
+#define REQUEST_ATTEMPTS 10
 #define STALLED_MS 30000 /* longer than any range takes */
 
 /*
@@ -131,19 +134,39 @@ bool compare_start_if_needed(void)
 
 /* ---- nodedb.compare_tables() ---- */
 
-/* A round that is already running satisfies the request. */
+/* A round that is already running, or has just been requested, satisfies the request. */
 static void request_round(void *arg)
 {
 	internal_run(
 		"INSERT INTO nodedb.comparison (due) VALUES (pg_catalog.now()) ON CONFLICT (only_row) "
-		"DO UPDATE SET due = pg_catalog.now() WHERE comparison.schema IS NULL",
-		NULL);
+		"DO UPDATE SET due = pg_catalog.now() WHERE comparison.schema IS NULL AND comparison.due"
+		" NOT BETWEEN pg_catalog.now() - $1 * interval '1 ms' AND pg_catalog.clock_timestamp()",
+		ARGUMENTS(ARGUMENT_INT4(ASKED_MS)));
 }
 
 void compare_request(void)
 {
 	session_internal(request_round, NULL);
 	commit_action_set(compare_wake, NULL, false);
+}
+
+static void run_request(void *arg)
+{
+	compare_request();
+}
+
+/* The request can conflict with a step, which must not abort the caller's transaction. */
+static void request_in_worker(void *arg)
+{
+	/* On a lagging node, a round that has ended would satisfy the request. */
+	read_know(PLACEMENT_DEFAULT);
+	databases_run(MyDatabaseId, run_request, NULL, 0);
+}
+
+static bool may_retry(void *attempts, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_T_R_SERIALIZATION_FAILURE &&
+		   *(int *) attempts < REQUEST_ATTEMPTS;
 }
 
 /* compare_tables() returns void */
@@ -153,8 +176,8 @@ Datum nodedb_compare_tables(PG_FUNCTION_ARGS)
 	if (nodedb_compare_rate == 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("cannot compare tables because nodedb.compare_rate is 0")));
-	/* On a lagging node, a round that has ended would satisfy the request. */
-	read_know(PLACEMENT_DEFAULT);
-	compare_request();
+	PreventCommandIfReadOnly("nodedb.compare_tables()");
+	for (int attempts = 1; !subtransaction_try(request_in_worker, may_retry, &attempts);)
+		attempts++;
 	PG_RETURN_VOID();
 }
