@@ -12,6 +12,7 @@
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
  *             split-added        split_group() has its locks and the new group, and has given it no table yet
  *             snapshot-taken     a cluster snapshot is taken and applied here, but not materialized
+ *             lock-again         a table lock request was given up, and is about to be made again
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
  *             remote-speculative a branch has a row of INSERT ... ON CONFLICT, which is checked and not confirmed
  *             remote-replied     one of several requests to branches is answered, and that branch's next one is not sent

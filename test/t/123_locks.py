@@ -8,6 +8,7 @@ import itertools
 
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
 from lock_sessions import SECONDS, Load, Sessions, check_bulk_removal, check_range_removal
+from scenario import release, stopped
 from workers import paused
 
 setup(nodes=3, init_options="data_groups => 2", conf=["deadlock_timeout = 100ms"])
@@ -487,6 +488,26 @@ def a_deadlock_can_lead_through_the_queue_of_an_advisory_lock(c):
         second.wait_for(first, "SELECT pg_advisory_xact_lock_shared(6); ROLLBACK")
         holder.connection.send("UPDATE queued SET n = 2 WHERE id = 1; ROLLBACK")
         equal(sorted(one.outcome() for one in (holder, first, second)), ["40P01", "ok", "ok"])
+
+
+@test
+def a_slow_table_lock_request_restarts_only_once(c):
+    make_counters(c, "requeued")
+    make_counters(c, "in_cycle")
+    queue = "SELECT granted FROM pg_locks WHERE relation = 'requeued'::regclass ORDER BY 1"
+    with Sessions(c) as s:
+        reader = s.on(3, "BEGIN; TABLE requeued")
+        writer = s.on(1, "BEGIN; UPDATE in_cycle SET n = 1")
+        locker = s.on(2, "SET nodedb.stop_at = 'lock-again'; BEGIN")
+        locker.wait_for(reader, "LOCK requeued")
+        poll("the lock and the pin", lambda: c.execute(1, queue) and c.value(2, queue) == "f")
+        writer.wait_for(locker, "TABLE requeued; COMMIT")
+        reader.run("UPDATE in_cycle SET n = 2")
+        stopped(c, 2, "lock-again")
+        poll("the end of the pin", lambda: not c.execute(2, queue))
+        release(c, 2, "lock-again")
+        reader.run("COMMIT")
+        equal((writer.outcome(), locker.outcome()), ("ok", "ok"))
 
 
 @test

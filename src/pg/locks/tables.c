@@ -22,6 +22,7 @@
 #include "state/member/databases.h"
 #include "placement.h"
 #include "shmem.h"
+#include "stop_event.h"
 #include "util/latch_sleep.h"
 #include "util/subtransaction.h"
 #include "wait.h"
@@ -252,6 +253,8 @@ static void make_attempt(void *arg)
 {
 	TableRequest *request = arg;
 
+	if (request->number != 0)
+		STOP_EVENT("lock-again");
 	request->began = request->answered = GetCurrentTimestamp();
 	request->note.schema_index = nodedb_watermark(LOCKS_TABLE_GROUP);
 	lock_events_slot()->note = request->note;
