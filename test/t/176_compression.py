@@ -25,11 +25,15 @@ STATE = """SELECT count(*), string_agg(DISTINCT pg_column_compression(a), ','),
            FROM t"""
 
 
-def run(c, *statements):
-    """Run the statements on a new table, in one session of node 1."""
+def require_lz4(c):
     if "lz4" not in c.value(1, "SELECT enumvals FROM pg_settings"
                                " WHERE name = 'default_toast_compression'"):
         skip("the server was built without lz4")
+
+
+def run(c, *statements):
+    """Run the statements on a new table, in one session of node 1."""
+    require_lz4(c)
     make(c, "DROP TABLE IF EXISTS t CASCADE; CREATE EXTENSION IF NOT EXISTS amcheck",
          "CREATE TABLE t (id int PRIMARY KEY, a text, b text COMPRESSION lz4, pad text)")
     with c.connect(1) as session:
@@ -67,6 +71,7 @@ def commands_are_replayed(c):
 
 @test
 def database_and_node_settings_count(c):
+    require_lz4(c)
     database = c.value(1, "SELECT current_database()")
     for scope in ("ALTER DATABASE " + database, "ALTER SYSTEM"):
         c.execute(1, scope + " " + LZ4)
