@@ -35,7 +35,8 @@
  * - A joining node has promised nothing, so it does not wait for answers.
  * - A rollback that is more recent than the last gossip (a few election timeouts) is detected only
  *   by the leader of that term, if it is still running.
- * - A node that has once given up a replica of the group is checked only by its term.
+ * - Only the term is checked for a replica that was given up and is not back yet, and for a group
+ *   that was recovered on another node.
  * - If all nodes that remember are gone, this file detects nothing. When a node with the lost
  *   entries returns, its group stops where the logs differ (core/raft/append.c).
  * - If all nodes were rolled back to the same moment, they agree. That is a restore of the cluster.

@@ -433,16 +433,22 @@ static void a_removed_node_is_replaced(void **state)
 }
 
 /* Only the group's own log changes after the disk is copied. */
-static void an_outdated_disk_of_the_only_replica_is_refused(void **state)
+static void check_outdated_only_replica(bool has_returned)
 {
 	NdNodeId id;
 	MemVfs *outdated;
 	uint64_t applied;
 
-	(void) state;
 	start_cluster(3, 2);
 	set_factor(1);
 	id = node_in(2, REPLICA_READY);
+	if (has_returned)
+	{
+		assert_int_equal(move(1, 2, id, id % 3 + 1), ND_OK);
+		finish_moves(1);
+		assert_int_equal(move(1, 2, id % 3 + 1, id), ND_OK);
+		finish_moves(1);
+	}
 	commit_at(id, 2);
 	run_ticks(3 * KIT_ELECTION);
 	kit_stop(kit, id, true);
@@ -461,6 +467,18 @@ static void an_outdated_disk_of_the_only_replica_is_refused(void **state)
 	kit_settle(kit);
 	assert_true(node_failed(node_of(id), NULL));
 	assert_non_null(strstr(node_failure(node_of(id)), "its log of group 2"));
+}
+
+static void an_outdated_disk_of_the_only_replica_is_refused(void **state)
+{
+	(void) state;
+	check_outdated_only_replica(false);
+}
+
+static void an_outdated_disk_of_a_returned_replica_is_refused(void **state)
+{
+	(void) state;
+	check_outdated_only_replica(true);
 }
 
 static void the_last_replica_is_never_removed(void **state)
@@ -921,6 +939,7 @@ int main(void)
 		TEST(a_replica_waits_for_the_other_groups),
 		TEST(a_removed_node_is_replaced),
 		TEST(an_outdated_disk_of_the_only_replica_is_refused),
+		TEST(an_outdated_disk_of_a_returned_replica_is_refused),
 		TEST(the_last_replica_is_never_removed),
 		TEST(joining_nodes_fill_short_groups_and_then_need_a_rebalance),
 		TEST(a_new_group_starts_on_its_nodes),

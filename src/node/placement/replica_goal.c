@@ -43,13 +43,15 @@ static NdStatus allocate_placements(NodeReplicas *r)
 	return r->placement != NULL ? ND_OK : ND_NOMEM;
 }
 
-static void note_releases(Node *n, const Placement *p)
+static void note_releases(Node *n, const Placement *p, uint64_t index)
 {
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= PLACEMENT_LAST_GROUP; id++)
 	{
+		LocalReplica *local = &n->replicas->local[id];
 		const PlacedReplica *own = placement_find(&p->groups[id], n->config.self);
 
-		n->replicas->local[id].was_released |= own != NULL && own->stage == PLACED_RELEASED;
+		if (own != NULL && own->stage == PLACED_RELEASED && index > local->released_index)
+			local->released_index = index;
 	}
 }
 
@@ -67,7 +69,7 @@ static NdStatus scan_entry(Node *n, const RaftEntry *e)
 	r->start_index = e->index;
 	r->partial = true;
 	if (placement_apply(r->scratch, e->payload->data, e->payload->len) == ND_OK)
-		note_releases(n, r->scratch);
+		note_releases(n, r->scratch, e->index);
 	return ND_OK;
 }
 
@@ -124,7 +126,7 @@ NdStatus node__take_placement(Node *n, const RaftEntry *e)
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= PLACEMENT_LAST_GROUP; id++)
 		if (!placement_group_equal(&r->scratch->groups[id], &r->placement->groups[id]))
 			note_group_change(n, id, &r->scratch->groups[id], e->index);
-	note_releases(n, r->placement);
+	note_releases(n, r->placement, e->index);
 	r->version = e->index;
 	node__disputes_members(n);
 	r->partial = r->review_due = r->plan_due = n->changed = true;

@@ -121,7 +121,7 @@ bool node__accepts_raft(const NodeGroup *g, const RaftMessage *m)
 		return false;
 	if (node__has_abandoned_log(g))
 		return node__is_from_new_log(g, m);
-	if (!local->was_released ||
+	if (local->released_index == 0 ||
 		node__configuration_stamp(raft_configuration(g->raft)) >= local->added_index)
 		return true;
 	/* A deposed leader may remember what this node acknowledged before it emptied its log. */
@@ -130,9 +130,12 @@ bool node__accepts_raft(const NodeGroup *g, const RaftMessage *m)
 	return m->type == RAFT_MSG_APPEND || m->type == RAFT_MSG_SNAPSHOT;
 }
 
+/* A configuration from after the release follows all entries that the former replica had. */
 bool node__may_have_emptied(const NodeGroup *g)
 {
-	return local_of(g)->was_released;
+	uint64_t released = local_of(g)->released_index;
+
+	return released != 0 && node__configuration_stamp(raft_configuration(g->raft)) <= released;
 }
 
 bool node__has_unflushed_writes(const NodeGroup *g)

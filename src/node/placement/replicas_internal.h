@@ -71,13 +71,13 @@ typedef struct ReplicaReport
 /* This node's side of one data group. */
 typedef struct LocalReplica
 {
-	ReplicaState state;		/* as the host reported it */
-	uint64_t changed_index; /* of the last record that changed the group's placement */
-	uint64_t added_index;	/* of the record that added this node to a group in use; 0: none */
-	bool was_released;		/* its log may have been emptied at some time */
-	bool dropping;			/* the host was told to drop the rows, and has not reported ABSENT */
-	bool behind_checkpoint; /* the tables lack entries that can no longer be applied */
-	uint64_t needed_index;	/* a snapshot that resumes after this entry did not fit the tables */
+	ReplicaState state;		 /* as the host reported it */
+	uint64_t changed_index;	 /* of the last record that changed the group's placement */
+	uint64_t added_index;	 /* of the record that added this node to a group in use; 0: none */
+	uint64_t released_index; /* of the last record that let it empty its log; 0: none */
+	bool dropping;			 /* the host was told to drop the rows, and has not reported ABSENT */
+	bool behind_checkpoint;	 /* the tables lack entries that can no longer be applied */
+	uint64_t needed_index;	 /* a snapshot that resumes after this entry did not fit the tables */
 	bool caught_up;
 	uint64_t ticket_index; /* the last entry that the host was given to apply */
 	bool in_step;		   /* see NodeGroupReplicas */
@@ -166,7 +166,7 @@ bool node__is_skipped(const NodeGroup *g);
 bool node__needs_detached(const NodeGroup *g, const EntryHeader *outcome, const NodePart *first);
 /* An OUTCOME of another group waits for this group. */
 void node__note_awaited(NodeGroup *g);
-/* Whether this node's log of the group may have been emptied. */
+/* Whether this node's log of the group may have been emptied, and not refilled yet. */
 bool node__may_have_emptied(const NodeGroup *g);
 
 /* ---- replica_reports.c ---- */

@@ -230,10 +230,11 @@ static NdStatus decode_record(const RaftEntry *e, RecoveryRecord *record)
 	return ND_OK;
 }
 
+/* The recovered log may stay shorter than the one that this node had. */
 static void note_possible_release(Node *n, const RecoveryRecord *record)
 {
 	if (record->group != 0 && record->request.survivor != n->config.self)
-		n->replicas->local[record->group].was_released = true;
+		n->replicas->local[record->group].released_index = UINT64_MAX;
 }
 
 void node__scan_recovery(Node *n, const RaftEntry *e)
