@@ -155,8 +155,8 @@ uint64 copy_free_bytes(const char *directory)
 
 void copy_keep_memory(bool keep)
 {
-	(void) mallopt(M_MMAP_THRESHOLD, 32 << 20);
-	(void) mallopt(M_TRIM_THRESHOLD, keep ? 256 << 20 : 4 << 20);
+	(void) mallopt(M_MMAP_THRESHOLD, keep ? 32 << 20 : 4 << 20);
+	(void) mallopt(M_TRIM_THRESHOLD, keep ? 256 << 20 : 32 << 20);
 	if (!keep)
 		(void) malloc_trim(0);
 }
