@@ -650,6 +650,10 @@ static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 	for (int t = 0; t < 5 * KIT_ELECTION; t++, run_ticks(1))
 		assert_int_equal(node_hold(node_of(receiver), seeds, 2), ND_BUSY);
 	assert_non_null(strstr(kit->nodes[receiver].alarm, "only ready replica"));
+
+	/* The waiting node must still supply the replica that it waits for. */
+	set_factor(2);
+	WAIT_FOR(node_hold(node_of(receiver), seeds, 2) == ND_OK);
 }
 
 static bool is_voided(NdNodeId id, TxnId txn, DisputePart part)

@@ -315,13 +315,17 @@ void node__note_awaited(NodeGroup *g)
 }
 
 /* A LEAVING replica may be released at any moment in favor of this node's, if that one is HELD. */
-static bool can_rely_on(const NodeGroup *g, NdNodeId node, bool gives_up_rows)
+static bool can_rely_on(const NodeGroup *g, NdNodeId node, bool is_for_load)
 {
+	bool gives_up_rows = local_of(g)->state == REPLICA_READY;
 	const GroupPlacement *placed = node__placement(g);
 	const PlacedReplica *other = placed != NULL ? placement_find(placed, node) : NULL;
 	const PlacedReplica *own = placed != NULL ? placement_find(placed, g->node->config.self) : NULL;
 	uint8_t report = node__fresh_report(g, node);
 
+	/* A node copy waits while its receiver has the last replica, so that must serve as a source. */
+	if (is_for_load)
+		report &= (uint8_t) ~REPORT_REPLACING;
 	if ((report & (REPORT_STATE | REPORT_HAS_LOG | REPORT_REPLACING)) !=
 		(REPLICA_READY | REPORT_HAS_LOG))
 		return false;
@@ -331,14 +335,19 @@ static bool can_rely_on(const NodeGroup *g, NdNodeId node, bool gives_up_rows)
 		   (!gives_up_rows || own == NULL || own->stage != PLACED_HELD);
 }
 
-bool node__has_other_ready_replica(const NodeGroup *g)
+static bool can_rely_on_any(const NodeGroup *g, bool is_for_load)
 {
 	const Node *n = g->node;
 
 	for (uint32_t i = 0; i < n->n_peers; i++)
-		if (can_rely_on(g, n->peers[i].node, local_of(g)->state == REPLICA_READY))
+		if (can_rely_on(g, n->peers[i].node, is_for_load))
 			return true;
 	return false;
+}
+
+bool node__has_other_ready_replica(const NodeGroup *g)
+{
+	return can_rely_on_any(g, false);
 }
 
 /* A node that has just joined keeps the rows that the next record is going to ask of it. */
@@ -386,8 +395,7 @@ static bool can_load(const NodeGroup *g)
 	const NodeGroup *schema = node__group(g->node, 1);
 
 	return is_wanted_here(g) && !node__is_remote(g) && local_of(g)->caught_up &&
-		   g->node->replicas->local[1].caught_up && schema->wants == 0 &&
-		   node__has_other_ready_replica(g);
+		   g->node->replicas->local[1].caught_up && schema->wants == 0 && can_rely_on_any(g, true);
 }
 
 /* Invariant 5. */
