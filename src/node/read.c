@@ -10,6 +10,7 @@
  * the multi-group transactions that are decided (read_outcomes.c).
  */
 #include "routes_internal.h"
+#include "witness.h"
 
 #define OFFERS_ENTRY_FORMAT 6	/* members that read this entry format understand offers */
 
@@ -114,6 +115,21 @@ void node__repeat_reads(NodeGroup *g)
 		ask_again(g, &g->rounds[i]);
 }
 
+/* Such a peer may be unable to store an offered entry, for which all reads would then wait. */
+static bool has_peer_without_space(const NodeGroup *g)
+{
+	const Node *n = g->node;
+
+	for (uint32_t i = 0; i < n->n_peers; i++)
+	{
+		const NodePeer *p = &n->peers[i];
+
+		if (p->no_space && p->up && !node__is_witness(n, p->node) && raft_configuration_find(raft_configuration(g->raft), p->node) != NULL)
+			return true;
+	}
+	return false;
+}
+
 /*
  * An offer saves a follower one round trip per commit (core/raft/offer.c). But until it is
  * acknowledged, the leader's sessions cannot read without a round, which may cost them one round trip
@@ -129,7 +145,8 @@ static void allow_offers(NodeGroup *g)
 	if (g->leads && g->n_reads > 0)
 		g->offers_tick = n->tick + n->config.election_ticks / 3 + 1;
 	local_readers = n->want_leases || n->tick < g->offers_tick;
-	raft_allow_offers(g->raft, node_format(n, WIRE_FORMAT_ENTRY) >= OFFERS_ENTRY_FORMAT && (!local_readers || n->config.eager_offers));
+	raft_allow_offers(g->raft, node_format(n, WIRE_FORMAT_ENTRY) >= OFFERS_ENTRY_FORMAT && (!local_readers || n->config.eager_offers) &&
+					  !has_peer_without_space(g));
 }
 
 static NdStatus ask_for_index(NodeGroup *g, uint64_t context)

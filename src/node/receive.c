@@ -11,13 +11,14 @@ typedef struct Receiving
 	NdNodeId	from;
 } Receiving;
 
-static uint64_t entries_bytes(const RaftMessage *m)
+/* The first entry of a term has no payload, and the store keeps room for it. */
+static bool has_room(Node *n, const RaftMessage *m)
 {
 	uint64_t	bytes = 0;
 
 	for (uint32_t i = 0; i < m->n_entries; i++)
 		bytes += NODE_ENTRY_OVERHEAD + (m->entries[i].payload != NULL ? m->entries[i].payload->len : 0);
-	return bytes;
+	return bytes == (uint64_t) m->n_entries * NODE_ENTRY_OVERHEAD || node__room(n, bytes);
 }
 
 /* A node that does not know yet that it was evicted from a group may use only group 0. */
@@ -31,7 +32,7 @@ static void take_raft(void *ctx, const RaftMessage *m)
 	Receiving  *r = ctx;
 	NodeGroup  *g = find_open_group(r, m->group);
 
-	if (g == NULL || !node__ready(g) || !node__accepts_raft(g, m) || (m->n_entries > 0 && !node__room(r->node, entries_bytes(m))))
+	if (g == NULL || !node__ready(g) || !node__accepts_raft(g, m) || !has_room(r->node, m))
 		return;
 	if (m->type == RAFT_MSG_READ_INDEX && !node__may_read_through(g, r->from))
 		return;

@@ -146,6 +146,64 @@ static void test_full_at_the_flush(void **state)
 	kit_free(k);
 }
 
+static void assert_reads(Kit *k, NdNodeId id)
+{
+	uint32_t	before = k->nodes[id].reads;
+
+	assert_int_equal(node_read(k->nodes[id].node, 1, ++counter, 5 * KIT_ELECTION), ND_OK);
+	kit_tick(k, 6 * KIT_ELECTION);
+	assert_int_equal(k->nodes[id].reads, before + 1);
+	assert_int_equal(k->nodes[id].read_status, ND_OK);
+	assert_true(k->nodes[id].read_index <= kit_status(k, id, 1)->raft.commit);
+}
+
+/* Reads must not wait for an entry that no follower can store. */
+static void test_reads_with_full_followers(void **state)
+{
+	NdNodeId	leader;
+	Kit		   *k = cluster(&leader);
+
+	(void) state;
+	for (NdNodeId id = 1; id <= 3; id++)
+		memvfs_set_space(k->nodes[id].disk, id != leader);
+	for (int i = 0; i < 60; i++)
+	{
+		assert_int_equal(propose(k, leader % 3 + 1, 100000, 20), ND_OK);
+		kit_tick(k, 1);
+	}
+	assert_true(kit_status(k, leader, 1)->raft.commit < store_last_index(k->nodes[leader].store, 1));
+	assert_reads(k, leader);
+	kit_free(k);
+}
+
+/* The first entry of a term commits even where no payload fits. */
+static void test_reads_after_an_election_on_full_disks(void **state)
+{
+	NdNodeId	leader;
+	Kit		   *k = cluster(&leader);
+
+	(void) state;
+	for (NdNodeId id = 1; id <= 3; id++)
+		memvfs_set_space(k->nodes[id].disk, 1);
+	for (int round = 0; round < 3; round++)
+	{
+		for (uint32_t bytes = 100000; bytes >= 100; bytes /= 10)
+			for (int i = 0; i < 60; i++)
+			{
+				assert_int_equal(propose(k, kit_leader(k, 1), bytes, 2), ND_OK);
+				kit_tick(k, 3);
+			}
+		leader = kit_leader(k, 1);
+		kit_stop(k, leader, true);
+		kit_start(k, leader);
+		kit_tick(k, 2 * KIT_ELECTION);
+		leader = kit_leader(k, 1);
+		assert_int_not_equal(leader, 0);
+		assert_reads(k, leader);
+	}
+	kit_free(k);
+}
+
 /* All are full: nothing is proposed that does not fit, the client hears so at the deadline, and space alone mends it. */
 static void test_all_full(void **state)
 {
@@ -378,6 +436,8 @@ int main(void)
 		cmocka_unit_test(test_full_follower),
 		cmocka_unit_test(test_full_at_the_flush),
 		cmocka_unit_test(test_all_full),
+		cmocka_unit_test(test_reads_with_full_followers),
+		cmocka_unit_test(test_reads_after_an_election_on_full_disks),
 		cmocka_unit_test(test_leaders_disk_stalls),
 		cmocka_unit_test(test_undurable_is_bounded),
 		cmocka_unit_test(test_deaf_peer),
