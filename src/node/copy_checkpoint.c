@@ -263,8 +263,7 @@ static NdStatus status_without_rows(NodeGroup *g)
 		node__has_other_ready_replica(g))
 		return ND_OK;
 	if (g->alarm == NULL)
-		node__alarm(g, "this node needs a node copy, but has the only ready replica of this group; "
-					   "move that replica, or start or add another");
+		node__alarm(g, "this node needs a node copy, but has the only ready replica of this group");
 	return ND_BUSY;
 }
 

@@ -200,6 +200,12 @@ bool diagnose_group(Diagnosis *t)
 			"them, and join as a new node from a new data directory.",
 			nodedb_shared->self);
 	}
+	else if (copy_is_wanted() && copy_last_replica() != 0)
+	{
+		t->clients = "The node copy waits, and so do moves to this node.";
+		t->remedy = "Keep this node's data. Start the group's other nodes, move its replica, or "
+					"raise the replication factor.";
+	}
 	else
 	{
 		t->clients = "If the nodes have diverged, clients may read different rows on different "
