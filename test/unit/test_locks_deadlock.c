@@ -246,12 +246,19 @@ static void a_request_that_restarts_between_the_rounds_makes_no_victim(void **st
 
 static void a_request_whose_number_is_not_published_yet_makes_no_victim(void **state)
 {
+	LockWait *request = add_wait(31, 90, 1000);
+
 	(void) state;
 	add_wait(21, 20, 10);
-	add_wait(31, 90, 1000)->number = 1;
+	request->number = 1;
+	request->mode = KEY_REL_EXCLUSIVE;
 	add_edge(21, 31, 0)->blocker_number = 2;
 	add_edge(31, 21, 0);
 	expect_verdicts("restart 31");
+
+	/* A row lock is never restarted, so the later table lock is held. */
+	request->mode = UPDATE;
+	expect_verdicts("victim 21");
 }
 
 static void an_upgrade_passes_the_request_that_waits_for_it(void **state)

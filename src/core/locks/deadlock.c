@@ -181,10 +181,12 @@ static void end_search(Search *s)
 	nd_free(s->stack);
 }
 
-/* A process that has restarted its request publishes the new, higher number a moment later. */
+/* A process that has restarted a table lock request publishes its new number a moment later. */
 static bool is_to_request(const LockEdge *edge, const LockWait *blocker)
 {
-	return blocker->number != 0 && edge->blocker_number >= blocker->number;
+	return blocker->number != 0 &&
+		   (edge->blocker_number == blocker->number ||
+			(edge->blocker_number > blocker->number && locks_is_table_mode(blocker->mode)));
 }
 
 static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockWait *wait,

@@ -165,7 +165,7 @@ typedef struct LockWait
 	uint32_t age_ms;
 	uint32_t timeout_ms; /* its deadlock_timeout, LOCKS_PREFERRED or LOCKS_YIELDING */
 	uint32_t number;	 /* of the lock that it has asked for; 0: it waits for something else */
-	/* For display and messages only: */
+	/* What it waits for: */
 	uint8_t kind;
 	uint8_t mode;
 	uint64_t table;
