@@ -171,11 +171,11 @@ def keys_references_and_deletions(c):
 # ---- memory ----
 
 class Peaks(threading.Thread):
-	"""The most private memory in MB of any raft worker, and of any other process of the cluster."""
+	"""The most private memory of any process of the cluster, in MB, and that process's title."""
 
 	def __init__(self, c):
 		super().__init__(daemon=True)
-		self.cluster, self.ending, self.most = c, False, {"raft worker": 0, "other": 0}
+		self.cluster, self.ending, self.most = c, False, (0, "")
 
 	def __enter__(self):
 		self.start()
@@ -192,8 +192,7 @@ class Peaks(threading.Thread):
 				for pid in self.cluster.servers[i].processes():
 					try:
 						with open("/proc/%d/status" % pid) as file, open("/proc/%d/cmdline" % pid) as title:
-							kind = "raft worker" if "raft worker" in title.read() else "other"
-							self.most[kind] = max([self.most[kind]] + [int(line.split()[1]) / 1024 for line in file if line.startswith("RssAnon:")])
+							self.most = max([self.most] + [(int(line.split()[1]) / 1024, title.read().strip("\0 ")) for line in file if line.startswith("RssAnon:")])
 					except OSError:
 						pass
 
@@ -202,16 +201,14 @@ class Peaks(threading.Thread):
 def memory_does_not_grow_with_the_transaction(c):
 	make(c, "CREATE TABLE bounded (id int PRIMARY KEY, pad text)")
 	peaks = []
-	for rows, width in ((30000, 150), (200000, 800)):
+	for rows in (30000, 200000):
 		with Peaks(c) as most, Session(c, 1, *SETTINGS, "SET nodedb.writeset_memory = '2MB'") as session:
-			equal(session.start("INSERT INTO bounded SELECT %d + g, repeat('x', %d) FROM generate_series(1, %d) g" % (rows, width, rows)).end(200), "ok")
+			equal(session.start("INSERT INTO bounded SELECT %d + g, repeat('x', 150) FROM generate_series(1, %d) g" % (rows, rows)).end(200), "ok")
 			c.wait_caught_up()
 		peaks.append(most.most)
 	judged(c, "bounded")
-	# The log grows by 150 MB more. A leader has up to 16 MB in flight to each of two followers, both in the send queue and retained for a detour.
-	print("# peaks in MB: %s" % peaks)
-	for kind, allowance in (("raft worker", 64), ("other", 16)):
-		equal(peaks[1][kind] < peaks[0][kind] + allowance, True, kind)
+	# 28 MB more in the log
+	equal(peaks[1][0] < peaks[0][0] + 16, True, "peaks in MB: %s" % peaks)
 
 
 main()

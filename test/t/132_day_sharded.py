@@ -6,9 +6,6 @@ No command moves a replica. The application reconnects if it loses its connectio
 other error. Every acknowledged transaction must survive, and every read must be consistent. Its
 queries are pushed down, and its rows reference a reference table, which it also changes.
 
-A frozen node loses its locks, as 124_lock_failures.py requires. A transfer that was open on that
-node may therefore fail with 40001, and must then have no effect.
-
 Node 1 is never restarted, and the memory and open files of its processes must stay constant. That
 is checked only in a run of full length, because its caches take long to fill.
 
@@ -58,7 +55,6 @@ setup(nodes=6, factor=FACTOR, init_options="data_groups => %d" % GROUPS[-1],
 chance = random.Random(SEED)
 zones = {1: "a", 2: "a", 3: "b", 4: "b", 5: "c", 6: "c"}
 addresses = {}  # of the members, by node
-thawed_at = {}  # the end of the latest freeze, by address
 current_event = "the start"
 
 
@@ -71,7 +67,6 @@ class Client(threading.Thread):
         self.chance = random.Random(SEED + number)
         self.numbers = itertools.count(number, CLIENTS)
         self.acknowledged, self.unknown = set(), set()
-        self.address = None
         self.last_entry = None
         self.error_count = 0
         self.longest_pause = 0
@@ -83,20 +78,13 @@ class Client(threading.Thread):
               flush=True)
 
     def write(self, session, tenant, *statements):
-        number, began = next(self.numbers), time.monotonic()
+        number = next(self.numbers)
         self.unknown.add(number)
-        try:
-            for sql in statements:
-                session.execute(sql.format(number=number, tenant=tenant, kind=number % KINDS))
-            self.acknowledged.add(number)
-            self.last_entry = (tenant, number)
-        except Error as error:
-            was_frozen = began < thawed_at.get(self.address, 0)
-            if not (was_frozen and statements[0] == "BEGIN" and error.sqlstate == "40001"):
-                raise
-            print("# a transfer on the frozen node lost its locks", flush=True)
-            session.execute("ROLLBACK")
+        for sql in statements:
+            session.execute(sql.format(number=number, tenant=tenant, kind=number % KINDS))
         self.unknown.remove(number)
+        self.acknowledged.add(number)
+        self.last_entry = (tenant, number)
 
     def insert(self, session):
         self.write(session, self.chance.randrange(TENANTS),
@@ -137,8 +125,7 @@ class Client(threading.Thread):
         """Try the nodes in random order, as a load balancer does."""
         while not self.ends:
             try:
-                self.address = self.chance.choice(list(addresses.values()))
-                return pq.Connection(self.address, 2)
+                return pq.Connection(self.chance.choice(list(addresses.values())), 2)
             except (Error, OSError):
                 time.sleep(PAUSE_SECONDS)
         return None
@@ -203,7 +190,6 @@ def a_freeze(c):
     try:
         time.sleep(chance.uniform(1, 8))
     finally:
-        thawed_at[addresses[node]] = time.monotonic()
         c.resume(node)
     start_again(c)
 
