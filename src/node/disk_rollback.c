@@ -87,7 +87,7 @@ void node__remember(NodeGroup *g, GroupPeer *p, const WireGossip *gossip)
 	g->node->past_changed = true;
 }
 
-/* With `recalls`, no release takes this for the gossip of a fellow replica. */
+/* Because of `recalls`, receivers only remember these values, and version 0.6 ignores them. */
 void node__report_if_alone(NodeGroup *g, const WireGossip *gossip)
 {
 	const GroupPlacement *placed = node__placement(g);

@@ -33,8 +33,8 @@
 #define NODEDB_RESTORED_FILE "nodedb.restored"
 /*
  * An administrator's confirmation that a copied log replaces its original. The next start removes
- * the file, so that later copies lack it. Peers detect an outdated copy only in the groups that
- * they also store (disk_rollback.c).
+ * the file, so that later copies lack it. Peers detect an outdated copy by the log positions that
+ * the node last reported to them (disk_rollback.c).
  */
 #define NODEDB_MOVED_FILE "nodedb.moved"
 /* In the data directory: a program that carries the node's state over is running pg_upgrade. */
