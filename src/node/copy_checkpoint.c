@@ -15,6 +15,8 @@
 #include "node/placement/replicas_internal.h"
 
 #define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
+#define ONLY_REPLICA_ALARM                                                                         \
+	"this node needs a node copy, but has the only ready replica of this group"
 
 /* ---- encoding ---- */
 
@@ -255,15 +257,28 @@ static NdStatus request_retention(NodeGroup *g, uint64_t wants)
 	return status;
 }
 
+static bool has_only_ready_replica(NodeGroup *g)
+{
+	return node__rows_state(g) == REPLICA_READY && node__is_placed(g, g->node->config.self) &&
+		   !node__has_other_ready_replica(g);
+}
+
+static void clear_obsolete_alarm(NodeGroup *g)
+{
+	if (g->alarm == NULL || strcmp(g->alarm, ONLY_REPLICA_ALARM) != 0 || has_only_ready_replica(g))
+		return;
+	g->alarm = NULL;
+	g->node->changed = true;
+}
+
 /* The copy replaces this node's rows, so it must wait while no other node has them. */
 static NdStatus status_without_rows(NodeGroup *g)
 {
 	(void) request_retention(g, 0);
-	if (node__rows_state(g) != REPLICA_READY || !node__is_placed(g, g->node->config.self) ||
-		node__has_other_ready_replica(g))
+	if (!has_only_ready_replica(g))
 		return ND_OK;
 	if (g->alarm == NULL)
-		node__alarm(g, "this node needs a node copy, but has the only ready replica of this group");
+		node__alarm(g, ONLY_REPLICA_ALARM);
 	return ND_BUSY;
 }
 
@@ -278,6 +293,7 @@ NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds)
 		uint64_t wants = 0;
 		NdStatus one;
 
+		clear_obsolete_alarm(g);
 		for (uint32_t k = 0; k < n_seeds && g->certifier != NULL; k++)
 			if (seeds[k].group == g->id)
 				wants = seeds[k].index + 1;

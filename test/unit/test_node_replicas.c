@@ -630,6 +630,7 @@ static void a_node_copy_may_lack_groups(void **state)
 static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 {
 	NodeCopyCheckpoint seeds[2];
+	NodeGroupStatus status;
 	NdNodeId donor;
 	NdNodeId receiver;
 
@@ -654,6 +655,8 @@ static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 	/* The waiting node must still supply the replica that it waits for. */
 	set_factor(2);
 	WAIT_FOR(node_hold(node_of(receiver), seeds, 2) == ND_OK);
+	assert_int_equal(node_group_status(node_of(receiver), 2, &status), ND_OK);
+	assert_null(status.alarm);
 }
 
 static bool is_voided(NdNodeId id, TxnId txn, DisputePart part)
