@@ -18,6 +18,7 @@
  * No state in this file is durable. copy/receiver.c and copy/takeover.c describe crash recovery.
  */
 #include "raft_worker/copies_internal.h"
+#include "util/malloc_policy.h"
 
 #include <signal.h>
 #include <unistd.h>
@@ -193,7 +194,7 @@ static void end_attempt(CopyFailure failure, const char *why)
 	n_seeds = 0;
 	phase = CHOOSING;
 	copy_shared->discards_tables = false;
-	copy_keep_memory(false);
+	malloc_keep_memory(false);
 	has_stopped = copy_failure_count(failure, why);
 	if (has_stopped)
 		ereport(WARNING, (errmsg("nodedb has stopped trying to get a copy: %s", why),
@@ -280,7 +281,7 @@ static void begin_attempt(NdNodeId from, CopyStep step)
 		damage_tables_are_discarded() || (copy_queue_is_mine() && copy_room_may_discard());
 	copy_begin(&copy_shared->in, from, step);
 	pg_atomic_write_u32(&copy_shared->in_state, COPY_IN_BEGUN);
-	copy_keep_memory(true);
+	malloc_keep_memory(true);
 	if (make_slots() && worker_start(WORKER_COPY_RECEIVER, InvalidOid, &receiver))
 		phase = BEGUN;
 	else

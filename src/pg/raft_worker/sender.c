@@ -12,6 +12,7 @@
  */
 #include "raft_worker/sender.h"
 #include "state/worker/background.h"
+#include "util/malloc_policy.h"
 
 #include "state/replica/automatic_moves.h"
 #include "state/member/node_keys.h"
@@ -514,7 +515,7 @@ static void at_exit(int code, Datum arg)
 void nodedb_copy_sender_main(Oid database, MemoryContext context)
 {
 	before_shmem_exit(at_exit, (Datum) 0);
-	copy_keep_memory(true);
+	malloc_keep_memory(true);
 	PG_TRY();
 	{
 		connect_to_receiver();

@@ -27,6 +27,7 @@
 #include "link_relay.h"
 #include "copies.h"
 #include "operate/copy/copy.h"
+#include "util/malloc_policy.h"
 #include "disputes.h"
 #include "flow_control.h"
 #include "join_answer.h"
@@ -1030,7 +1031,7 @@ nodedb_raft_worker_main(Oid database, MemoryContext context)
 	nodedb_shared->raft_latch = MyLatch;
 	before_shmem_exit(at_exit, (Datum) 0);
 	activity_begin();
-	copy_keep_memory(false);
+	malloc_keep_memory(false);
 
 	PG_TRY();
 	{

@@ -239,11 +239,5 @@ extern void copy_make_directory(const char *path);
 /* The names in a directory; NIL if there is no such directory. */
 extern List *copy_list_directory(const char *path, int elevel);
 extern uint64 copy_free_bytes(const char *directory);
-/*
- * Make malloc keep freed memory while large messages are processed. Getting new pages from the
- * kernel for each message costs as much CPU time as sending it. Otherwise, large blocks get their own
- * mappings, because the tables of discarded certifiers would stay in the heap as holes.
- */
-extern void copy_keep_memory(bool keep);
 
 #endif

@@ -6,7 +6,6 @@
 
 #include <dirent.h>
 #include <fcntl.h>
-#include <malloc.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
@@ -151,12 +150,4 @@ uint64 copy_free_bytes(const char *directory)
 		ereport(ERROR, (errcode_for_file_access(),
 						errmsg("could not determine the free space in \"%s\": %m", directory)));
 	return (uint64) fs.f_bavail * fs.f_frsize;
-}
-
-void copy_keep_memory(bool keep)
-{
-	(void) mallopt(M_MMAP_THRESHOLD, keep ? 32 << 20 : 4 << 20);
-	(void) mallopt(M_TRIM_THRESHOLD, keep ? 256 << 20 : 32 << 20);
-	if (!keep)
-		(void) malloc_trim(0);
 }
