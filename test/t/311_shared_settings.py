@@ -213,6 +213,29 @@ def access_rules_are_checked_and_shared(c: Cluster) -> None:
 
 
 @test
+def a_node_takes_the_rules_when_its_exemption_ends(c: Cluster) -> None:
+    for role in "after_reload", "after_restart":
+        old = read(c, 1, "pg_hba.conf")
+        rules = "host all %s all reject\n%s" % (role, old)
+        alter(c, 3, "SET nodedb.local_settings = 'pg_hba.conf, pg_ident.conf'")
+        c.execute(1, "SELECT nodedb.share_hba($1)", rules)
+        equal(read(c, 3, "pg_hba.conf"), old)
+        if role == "after_reload":
+            alter(c, 3, "RESET nodedb.local_settings")
+        else:
+            c.execute(3, "ALTER SYSTEM RESET nodedb.local_settings")
+            c.restart(3)
+            c.wait_ready()
+        poll("the rules", lambda: "rejects connection" in str(
+            fails("08006", pq.Connection, "%s user=%s" % (c.dsn(3), role))), 20)
+    # A later edit stays until the next version of the rules.
+    with open(path(c, 3, "pg_hba.conf"), "a", encoding="utf-8") as file:
+        file.write("# an edit\n")
+    alter(c, 1, "SET geqo_effort = 7")
+    equal(read(c, 3, "pg_hba.conf"), rules + "# an edit\n")
+
+
+@test
 def rules_must_fit_the_callers_user_and_password(c: Cluster) -> None:
     old = read(c, 1, "pg_hba.conf")
     c.execute(1, "SET password_encryption = md5; CREATE ROLE dba SUPERUSER LOGIN PASSWORD 'x'")

@@ -5,6 +5,8 @@
  * 1. A candidate is parsed by PostgreSQL's own code, in the directory of the real file. That also
  *    proves that the node can write there, and finds the files that the candidate refers to.
  * 2. A node installs each version once, so a later edit of its file stays until the next version.
+ * 3. An exempt node marks the files that it skips, and installs them when its exemption ends. The
+ *    mark is written before the version is stored, and removed after the file is installed.
  */
 #include "settings_internal.h"
 
@@ -52,6 +54,34 @@ static char *resolve_path(const char *name)
 	return pstrdup(realpath(access_path(name), resolved) != NULL ? resolved : access_path(name));
 }
 
+/* The mark is in the data directory, because an exempt node's own files may be read-only. */
+static char *mark_path(const char *name)
+{
+	return psprintf("nodedb.exempt.%s", name);
+}
+
+static bool was_exempt(const char *name)
+{
+	return access(mark_path(name), F_OK) == 0;
+}
+
+void access_update_exemptions(const Config *config, List *rows)
+{
+	ListCell *cell;
+
+	foreach (cell, rows)
+	{
+		const char *name = ((Setting *) lfirst(cell))->name;
+
+		if (access_path(name) == NULL || config_is_local(config, name) == was_exempt(name))
+			continue;
+		if (was_exempt(name))
+			(void) durable_unlink(mark_path(name), ERROR);
+		else
+			config_write_file(mark_path(name), "", 0);
+	}
+}
+
 List *access_plan(const Config *config, List *rows, int version)
 {
 	List *files = NIL;
@@ -62,7 +92,8 @@ List *access_plan(const Config *config, List *rows, int version)
 		Setting *row = lfirst(cell);
 		const char *path = access_path(row->name);
 
-		if (path != NULL && row->base != NULL && row->version > version &&
+		if (path != NULL && row->base != NULL &&
+			(row->version > version || was_exempt(row->name)) &&
 			!config_is_local(config, row->name) &&
 			(access(path, R_OK) != 0 || strcmp(config_read_file(path), row->base) != 0))
 			files = lappend(files, row);

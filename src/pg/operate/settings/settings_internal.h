@@ -76,6 +76,8 @@ extern char *check_changes(const Config *config, List *changes);
 extern const char *access_path(const char *name);
 /* The rows of files that this node must install. Rows above `version` are new. */
 extern List *access_plan(const Config *config, List *rows, int version);
+/* Remembers which files this node skips. Call it after installing those of access_plan(). */
+extern void access_update_exemptions(const Config *config, List *rows);
 extern char *access_check(const Setting *row);
 extern void access_install(const Setting *row);
 /* Raise an error if these rules for pg_hba.conf are invalid, or would refuse this session. */

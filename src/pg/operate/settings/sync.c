@@ -183,8 +183,11 @@ static bool write_files(const Config *config, const SettingsTable *table)
 	foreach (cell, files)
 		if (problem == NULL && (problem = access_check(lfirst(cell))) != NULL)
 			warn_of_refusal(((Setting *) lfirst(cell))->name, problem);
-	foreach (cell, problem == NULL ? files : NIL)
+	if (problem != NULL)
+		files = NIL;
+	foreach (cell, files)
 		access_install(lfirst(cell));
+	access_update_exemptions(config, table->rows);
 	foreach (cell, changes)
 		ereport(LOG, (errmsg("nodedb: storing the cluster's value of \"%s\"",
 							 ((Setting *) lfirst(cell))->name)));
@@ -192,7 +195,7 @@ static bool write_files(const Config *config, const SettingsTable *table)
 		changes = lappend(changes, setting_make(SETTINGS_VERSION, psprintf("%d", table->stored)));
 	if (changes != NIL)
 		config_change(changes);
-	return changes != NIL;
+	return changes != NIL || files != NIL;
 }
 
 /* Returns false if the table is still behind the files. */
