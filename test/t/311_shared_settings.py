@@ -4,6 +4,7 @@ administrator. This also runs the examples of docs/configuration.md."""
 import json
 import os
 import pwd
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -12,6 +13,7 @@ import cli
 import manual
 import pq
 import untidy
+from workers import paused
 
 setup(nodes=3, fresh="the first server's settings are shared when it creates the cluster",
       conf=["nodedb.local_settings = ''", "lock_timeout = '{port}s'"])
@@ -80,6 +82,22 @@ def new_sessions_have_the_value_when_the_reload_returns(c: Cluster) -> None:
     for value in "234":
         alter(c, 1, "SET geqo_generations = " + value)
         equal(show(c, 2, "geqo_generations"), value)
+
+
+@test
+def a_reload_waits_for_other_nodes_if_its_own_has_just_reloaded(c: Cluster) -> None:
+    c.execute(1, "ALTER SYSTEM SET geqo_generations = 5")
+    with c.connect(1) as session, ThreadPoolExecutor() as pool, paused(c, 3, "leases") as resume:
+        os.kill(int(read(c, 1, "postmaster.pid").split()[0]), signal.SIGHUP)
+        poll("node 1's reload", lambda: session.value("SHOW geqo_generations") == "5")
+        reload = pool.submit(session.execute, "SELECT pg_reload_conf()")
+        poll("the wait", lambda: reload.done() or c.execute(
+            1, "SELECT FROM pg_stat_activity WHERE query = 'SELECT pg_reload_conf()'"
+               " AND state = 'active' AND now() > query_start + '200 ms'"))
+        assert not reload.done()
+        resume()
+        reload.result()
+    equal(show(c, 3, "geqo_generations"), "5")
 
 
 @test

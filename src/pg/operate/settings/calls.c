@@ -306,6 +306,16 @@ void calls_await_version(int version, bool is_loaded)
 							   "caught up.")));
 }
 
+void calls_await_earlier_reload(int version)
+{
+	uint64 end_ms = monotonic_ms() + CHANGE_TIMEOUT_MS;
+	List *nodes = list_data_nodes();
+	ListCell *cell;
+
+	foreach (cell, nodes)
+		(void) await_node(lfirst(cell), version, true, end_ms);
+}
+
 static void return_setting(ReturnSetInfo *result, const DataNode *node, uint8 flags,
 						   const char *name, const char *value)
 {

@@ -21,6 +21,9 @@
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/timeout.h"
+#include "utils/timestamp.h"
+
+#define RELOAD_SPREAD_MS 10000
 
 PG_FUNCTION_INFO_V1(nodedb_share_settings);
 PG_FUNCTION_INFO_V1(nodedb_share_hba);
@@ -150,9 +153,15 @@ Datum settings_reload_conf(PG_FUNCTION_ARGS)
 	int version = config_read(false).version;
 	Datum result = pg_reload_conf(fcinfo);
 
-	if (DatumGetBool(result) && version > config_loaded_version() && is_in_cluster() &&
-		serving_check().reason != SERVING_NO_MAJORITY && !IsInParallelMode())
+	if (!DatumGetBool(result) || version == 0 || !is_in_cluster() ||
+		serving_check().reason == SERVING_NO_MAJORITY || IsInParallelMode())
+		return result;
+	if (version > config_loaded_version())
 		calls_await_version(version, true);
+	/* Another session's reload may still be on its way to the other nodes. */
+	else if (serving_check().reason == SERVING_READY &&
+			 !TimestampDifferenceExceeds(PgReloadTime, GetCurrentTimestamp(), RELOAD_SPREAD_MS))
+		calls_await_earlier_reload(version);
 	return result;
 }
 

@@ -115,6 +115,8 @@ extern List *calls_get_rows(NdReader *in);
 extern void calls_check_everywhere(List *rows);
 /* Wait until all data nodes have stored or loaded this version, and warn about those that do not. */
 extern void calls_await_version(int version, bool is_loaded);
+/* Wait until the connected nodes have loaded a version that may be old, so give no warnings. */
+extern void calls_await_earlier_reload(int version);
 
 /* ---- sync.c ---- */
 
