@@ -55,14 +55,15 @@ class Session:
         self.connection = pq.Connection(site.dsn(node) + " " + options, STEP_SECONDS)
         self.pid = self.connection.pid
         self.results = []
-        self._running = self._queued = False
+        self._running = False
+        self._queued_behind = None
 
     def start(self, sql):
         self.results = []
         self.connection.notices.clear()
         self.connection.send(sql)
         self._running = True
-        self._queued = False
+        self._queued_behind = None
 
     def running(self):
         if self._running and self.connection.collect(self.results):
@@ -108,19 +109,20 @@ class Session:
                 unblocked_at = time.monotonic()
                 self._check_deadline(began)
             elif blockers or time.monotonic() - unblocked_at > STEADY_SECONDS:
-                self._await_queues()
+                self._await_queues(blockers)
                 return self.running()
             pause([self], began)
         return False
 
-    def _await_queues(self):
+    def _await_queues(self, blockers):
         """A table lock request reaches the nodes one by one. Later statements can pass it on a node
-        where it has not arrived, so the next step waits until it is on all of them."""
+        where it has not arrived, so the next step waits until it is on all of them. A request
+        that waits for another strong lock is sent only when that blocker has ended."""
         began = time.monotonic()
-        while not self._queued and self.running():
-            self._queued = (self.site.is_queued_everywhere(self)
-                            or time.monotonic() - began > QUEUE_SECONDS)
-            if not self._queued:
+        while self._queued_behind != blockers and self.running():
+            if self.site.is_queued_everywhere(self) or time.monotonic() - began > QUEUE_SECONDS:
+                self._queued_behind = blockers
+            else:
                 pause([self], began)
 
     def _check_deadline(self, began):
@@ -337,10 +339,12 @@ class ClusterSite(Site):
                 AND locktype = 'table' AND relation IS NOT NULL AND mode IN
                 ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')""",
                        self.node_ids[session.node], session.pid)
-        return all(query(monitor, """
-            SELECT 1 FROM pg_locks WHERE relation = to_regclass($1) AND mode NOT IN
-                ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')""", table)
-                   for table, in tables for monitor in self.monitors.values())
+        # Some nodes may still have the lock of a transaction that has ended.
+        return all(set.intersection(*(set(query(monitor, """
+            SELECT mode FROM pg_locks WHERE relation = to_regclass($1) AND mode NOT IN
+                ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')""", table))
+                                      for monitor in self.monitors.values()))
+                   for table, in tables)
 
 
 def add_site_options(parser):
