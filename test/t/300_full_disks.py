@@ -11,12 +11,13 @@ from harness import equal, fails, fixture, long_test, need_mounts, poll, setup, 
 import cluster
 from cluster import BIN, Cluster, Server, as_postgres, free_ports, run
 from scenario import SECONDS, local, make, stopped
-from small_disks import (CONF, DISKS, FILL, PAGE_PER_ROW, RESERVE_MB, await_refusal, await_status,
-                         await_writes, continue_copy, filled, free_mb, grow, main_on_small_disks,
-                         rebuilds_once, stop_copies_at, write)
+from small_disks import (CONF, DISKS, FILL, PAGE_PER_ROW, RESERVE_MB, attempt, await_refusal,
+                         await_status, await_writes, continue_copy, filled, free_mb, grow,
+                         main_on_small_disks, rebuilds_once, stop_copies_at, write)
 from workers import stop_when_idle
 
 LARGE_MB = 140  # more than a copy of the rest needs
+NOTIFY = "SELECT pg_notify('fill', rpad(g::text, 1000, 'x')) FROM generate_series(1, %d) g"
 
 need_mounts()
 setup(nodes=3, conf=CONF, tidy="all files must be on the small disks")
@@ -75,6 +76,9 @@ def drop_uses_the_reserve_of_a_full_log(c):
                 stop_when_idle(guard)
             for rows in (200, 10, 1):
                 poll("a full log", lambda n=rows: write(c, 1, rows=n) != "ok", SECONDS, 0)
+            # The log may have freed an old segment, and the tables' reserve then refuses the rows.
+            for count in (200, 10, 1):
+                poll("a full log", lambda n=count: attempt(c, 1, NOTIFY % n) != "ok", SECONDS, 0)
             equal("THE DISK OF THE LOG IS FULL" in local(c, 1, "SELECT nodedb.status()"), True)
             c.execute(2, "SELECT pg_table_size('old')")  # commits a page mark
             c.execute(2, "DROP TABLE old")

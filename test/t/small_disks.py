@@ -73,13 +73,17 @@ def filled(disks, left_mb):
             os.unlink(disk + "/other")
 
 
-def write(c, node, table="note", rows=1):
+def attempt(c, node, sql):
     """Returns "ok" or the SQLSTATE."""
     try:
-        c.execute(node, "SET nodedb.commit_timeout = 3000; " + FILL % (table, rows))
+        c.execute(node, "SET nodedb.commit_timeout = 3000; " + sql)
         return "ok"
     except Error as error:
         return error.sqlstate
+
+
+def write(c, node, table="note", rows=1):
+    return attempt(c, node, FILL % (table, rows))
 
 
 def grow(c, table, megabytes):
