@@ -33,6 +33,8 @@
 #define CHECKPOINT_SEGMENTS 4
 #define CHECKPOINT_BYTES (256 * 1024) /* a checkpoint that cannot write its small files panics */
 #define WAL_RESERVE_SEGMENTS 2
+#define LOG_TRUNCATION_MS 2000 /* a full log gets this long to free one of its own segments */
+#define LOG_MARGIN_PARTS 4	   /* of a segment */
 
 /* ---- this node's disks ---- */
 
@@ -92,6 +94,17 @@ static bool tablespace_is_below_reserve(uint64 parts)
 		if (disk_space_is_below_reserve(psprintf("pg_tblspc/%s", (char *) lfirst(cell)), parts))
 			return true;
 	return false;
+}
+
+/* A leader with space would otherwise take entries that no majority can store. */
+static bool log_stays_full(uint64 now_ms)
+{
+	static uint64 had_space_ms = 0;
+
+	if (!store_full(rw.store))
+		had_space_ms = now_ms;
+	return now_ms >= had_space_ms + LOG_TRUNCATION_MS &&
+		   !store_room(rw.store, ((uint64) nodedb_segment_size << 20) / LOG_MARGIN_PARTS);
 }
 
 static bool is_on_data_disk(const char *path)
@@ -238,8 +251,8 @@ void space_watch_turn(WireHealth *own)
 		exhausted = EXHAUSTED_DATA;
 	else if (wal_is_full && wal_is_below_reserve(EXHAUSTED_RESERVE_PARTS))
 		exhausted = EXHAUSTED_WAL;
-	own->disk_full =
-		data_is_full || wal_is_full || (reserve_is_open && disk_space_is_below_reserve(rw.dir, 1));
+	own->disk_full = log_stays_full(now_ms) || data_is_full || wal_is_full ||
+					 (reserve_is_open && disk_space_is_below_reserve(rw.dir, 1));
 	own->tablespace_full = tablespace_is_below_reserve(FULL_RESERVE_PARTS);
 	health->tablespace_is_full = own->tablespace_full;
 	pg_atomic_write_u32(
