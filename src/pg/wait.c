@@ -234,6 +234,7 @@ wait_headway(WaitHeadway *w, int timeout_ms)
 	TimestampTz now = GetCurrentTimestamp();
 	bool		reached = true;
 
+	check_applying();
 	LWLockAcquire(s->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < s->n_members; i++)
 	{

@@ -64,6 +64,7 @@ typedef struct WaitHeadway
 	}			members[RAFT_MEMBERS_MAX];
 } WaitHeadway;
 
+/* Includes check_applying(), because the other nodes report through the log. */
 extern void wait_headway(WaitHeadway *w, int timeout_ms);
 /* Their ids, an int[] for queries. */
 extern Datum wait_headway_still(const WaitHeadway *w);

@@ -23,6 +23,7 @@
 #include "session/session.h"
 #include "util/latch_sleep.h"
 #include "util/subtransaction.h"
+#include "wait.h"
 
 #include "access/heapam.h"
 #include "catalog/index.h"
@@ -111,6 +112,7 @@ static bool builds_end_soon(const DdlCommand *c, TimestampTz began)
 							errhint("See nodedb.index_builds.")));
 		if (now >= end)
 			return false;
+		check_applying();
 		InvalidateCatalogSnapshot();
 		latch_sleep(POLL_MS, PG_WAIT_LOCK | LOCKTAG_RELATION);
 	}

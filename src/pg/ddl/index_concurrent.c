@@ -1224,6 +1224,7 @@ static bool wait_for_rival(Build *b)
 		else if (TimestampDifferenceExceeds(running, now, nodedb_commit_timeout))
 			refuse_as_busy(b);
 		latch_sleep(POLL_MS, PG_WAIT_LOCK | LOCKTAG_OBJECT);
+		check_applying();
 		in_own_transaction(look_for_rival, b);
 	}
 	StartTransactionCommand();

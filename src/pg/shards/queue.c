@@ -30,6 +30,7 @@
 #include "stop_event.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
+#include "wait.h"
 
 #include "catalog/namespace.h"
 #include "miscadmin.h"
@@ -416,6 +417,7 @@ bool shard_queue_run(const ShardPlan *plan)
 	{
 		background_sleep(POLL_MS);
 		session_check_doomed();
+		check_applying();
 	} while (!shard_queue_is_empty());
 	return false;
 }

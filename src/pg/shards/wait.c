@@ -174,7 +174,9 @@ ddl_shards_prepare(const Sharding *p, bool awaits_blockers)
 		if (announced && w->rows == 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the preparation of table \"%s\" was canceled by another process", w->job.table)));
+					 errmsg("the preparation of table \"%s\" was canceled by another process", w->job.table),
+					 errdetail("If the other nodes could not reach this one, they may have taken over the work."),
+					 errhint("See nodedb.shards and nodedb.shard_builds.")));
 		announced = w->rows > 0;
 		if (w->failed != NULL)
 			ereport(ERROR,
