@@ -68,6 +68,24 @@ static void a_check_that_came_before_the_cycle_does_not_count(void **state)
 	expect_verdicts("victim 31");
 }
 
+/* 21 and 31 each hold one table, and queue behind a request for the other one. */
+static void the_oldest_waiter_passes_a_queue(void **state)
+{
+	LockWait *first = add_wait(21, 100, 1000);
+
+	(void) state;
+	add_wait(31, 200, 1000);
+	add_wait(22, 400, 1000)->number = 1;
+	add_wait(32, 400, 1000)->number = 1;
+	add_edge(22, 21, 0);
+	add_edge(32, 31, 0);
+	add_edge(21, 32, 0)->blocker_number = 1;
+	add_edge(31, 22, 0)->blocker_number = 1;
+	expect_verdicts("restart 22");
+	first->age_ms = 300;
+	expect_verdicts("restart 32");
+}
+
 static void a_preferred_wait_fails_last(void **state)
 {
 	LockWait *other = add_wait(21, 5000, 3600000);
@@ -360,6 +378,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		KIT_TEST(the_first_check_that_sees_the_cycle_fails),
 		KIT_TEST(a_check_that_came_before_the_cycle_does_not_count),
+		KIT_TEST(the_oldest_waiter_passes_a_queue),
 		KIT_TEST(a_preferred_wait_fails_last),
 		KIT_TEST(a_yielding_wait_fails_at_once_and_alone),
 		KIT_TEST(a_shorter_timeout_fails_first_and_alone),

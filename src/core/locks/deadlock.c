@@ -410,12 +410,29 @@ static void pass_upgrades(LockServer *server, Search *s)
 	}
 }
 
+/* The untried waiter that has waited longest, or NONE. */
+static uint32_t next_oldest(const Search *s)
+{
+	const LockWait *waits = s->graph->waits;
+	uint32_t best = NONE;
+
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		if (!s->vertices[i].removed && !s->vertices[i].tried &&
+			(best == NONE || waits[i].age_ms > waits[best].age_ms))
+			best = i;
+	return best;
+}
+
+/* The oldest waiter goes first, so that the outcome does not depend on the sessions' nodes. */
 static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 {
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+		s->vertices[i].tried = false;
+	for (uint32_t i = next_oldest(s); i != NONE; i = next_oldest(s))
 	{
-		const Vertex *vertex = &s->vertices[i];
+		Vertex *vertex = &s->vertices[i];
 
+		vertex->tried = true;
 		for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
 		{
 			const Arc *arc = &s->arcs[a];
