@@ -250,6 +250,8 @@ extern CallFilter catalog_guard_wants_call;
 extern CallWrapper catalog_guard_wrap_call;
 extern CallFilter cron_wants_call;
 extern CallWrapper cron_wrap_call;
+extern CallFilter event_triggers_want_call;
+extern CallWrapper event_triggers_wrap_call;
 extern CallFilter folding_wants_call;
 extern CallWrapper folding_wrap_call;
 extern CallFilter foreign_data_wants_call;

@@ -22,6 +22,7 @@
 #include "confined.h"
 #include "ddl/database/database_hook.h"
 #include "ddl_internal.h"
+#include "event_triggers.h"
 #include "extension_script.h"
 #include "extension_update.h"
 #include "folding.h"
@@ -493,13 +494,19 @@ run_transaction_command(UtilityCall *call)
 		session_raise_kicked();
 }
 
+/* The index exists already, so the changes of any trigger belong after the command's record. */
+static bool
+concludes_concurrent_build(void)
+{
+	return OidIsValid(ddl_adopting) || ddl_adopting_remote || OidIsValid(ddl_becoming_unique.index) || OidIsValid(ddl_becoming_unique.remote_table);
+}
+
 static void
 run_schema_command(void *arg)
 {
 	UtilityCall *call = arg;
 	DdlCommand *c;
 	DdlCommand *outer;
-	List	   *outer_rewriting = ddl_rewriting;
 
 	if (ddl_is_concurrent_build(call->pstmt->utilityStmt))
 	{
@@ -511,6 +518,8 @@ run_schema_command(void *arg)
 	ddl_extension_update_others(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
 	if (index_maintenance_replicate(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL))
 		return;
+	if (call->pstmt != unreported && !concludes_concurrent_build())
+		event_triggers_fire_start(call);
 	c = palloc0(sizeof(DdlCommand));
 	c->stmt = call->pstmt->utilityStmt;
 	c->source = call->source;
@@ -556,16 +565,21 @@ run_schema_command(void *arg)
 	PG_FINALLY();
 	{
 		ddl_touched_end(outer);
-		ddl_rewriting = outer_rewriting;
 	}
 	PG_END_TRY();
+}
+
+static void
+run_with_triggers(void *call)
+{
+	event_triggers_run_command(run_schema_command, call);
 }
 
 /* A command of an event trigger or a function must not use the type OIDs of the command around it. */
 static void
 run_with_own_oids(void *call)
 {
-	type_oids_run(InvalidOid, run_schema_command, call);
+	type_oids_run(InvalidOid, run_with_triggers, call);
 }
 
 /* A member's session of another database. Its own commands are of no concern to the cluster, but roles are everybody's. */

@@ -21,6 +21,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "event_triggers.h"
 #include "folding.h"
 #include "gather.h"
 #include "shard_lock.h"
@@ -596,6 +597,8 @@ ddl_rewrite_look(DdlCommand *c)
 	/* Nothing is shipped for empty tables, so an event trigger must not give them rows either. */
 	if (s.ships_rows && c->rewritten == NIL)
 		ddl_rewriting = list_concat_copy(ddl_rewriting, s.tables);
+	if (!s.ships_rows)
+		event_triggers_protect_until_end(s.tables);
 	if (c->rewritten != NIL && !s.has_results)
 		foreach(lc, stmt->cmds)
 			if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType)
@@ -640,7 +643,7 @@ ddl_rewrite_check(Oid relid)
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("cannot change table \"%s\" from within the command that rewrites it", get_rel_name(relid)),
-				 errdetail("The command computes values that would differ from node to node, so all rows of the table are replicated with it."),
+				 errdetail("The other nodes could not apply the change at the same point of the rewrite."),
 				 errhint("Change the rows after the command.")));
 }
 

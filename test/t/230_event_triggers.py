@@ -1,0 +1,86 @@
+#!/usr/bin/env python3
+"""What an event trigger changes before, during or after its command has one result on all nodes."""
+import contextlib
+
+from harness import equal, fails, main, setup, test
+from scenario import make, same_schema
+
+setup(nodes=3)
+
+CONVERT = "ALTER TABLE t ALTER v TYPE bigint USING v * 100"
+INSERT = "INSERT INTO t VALUES (5)"
+
+
+@contextlib.contextmanager
+def trigger(c, event, body, *preparation, tags="'ALTER TABLE', 'CREATE INDEX'"):
+    make(c, "DROP TABLE IF EXISTS t, u CASCADE; CREATE TABLE t (v int); INSERT INTO t VALUES (1)",
+         *preparation,
+         "CREATE FUNCTION fire() RETURNS event_trigger LANGUAGE plpgsql"
+         " AS $$ BEGIN %s; END $$" % body,
+         "CREATE EVENT TRIGGER fire ON %s %s EXECUTE FUNCTION fire()"
+         % (event, "WHEN TAG IN (%s)" % tags if tags else ""))
+    try:
+        yield
+    finally:
+        make(c, "DROP EVENT TRIGGER fire; DROP FUNCTION fire")
+
+
+def expect(c, table, rows):
+    for node in c:
+        equal(c.value(node, "SELECT string_agg(r::text, ' ' ORDER BY r) FROM %s r" % table), rows)
+
+
+@test
+def the_command_sees_the_rows_of_a_start_trigger(c):
+    for body, command, table, rows in (
+            (INSERT, CONVERT, "t", "(100) (500)"),
+            (INSERT, "ALTER TABLE t ADD w int DEFAULT 7", "t", "(1,7) (5,7)"),
+            (INSERT, "ALTER TABLE t ADD w serial", "t", "(1,1) (5,2)"),
+            (INSERT, "ALTER TABLE t RENAME TO u", "u", "(1) (5)"),
+            ("UPDATE t SET v = 2", "CREATE INDEX ON t ((1 / (v - 1)))", "t", "(2)"),
+            (INSERT, "CREATE UNIQUE INDEX CONCURRENTLY ON t (v)", "t", "(1) (5)")):
+        with trigger(c, "ddl_command_start", body):
+            c.execute(2, command)
+        expect(c, table, rows)
+
+
+@test
+def the_command_sees_the_schema_changes_of_a_start_trigger(c):
+    with trigger(c, "ddl_command_start", "DROP VIEW shown", "CREATE VIEW shown AS TABLE t"):
+        c.execute(2, CONVERT)
+    expect(c, "t", "(100)")
+    same_schema(c)
+
+
+@test
+def a_start_trigger_fires_once_for_the_commands_that_support_it(c):
+    with trigger(c, "ddl_command_start", "INSERT INTO u VALUES (tg_tag)",
+                 "CREATE TABLE u (tag text)", tags=None):
+        c.execute(3, "CREATE ROLE reader; COMMENT ON ROLE reader IS 'x'; COMMENT ON TABLE t IS 'x';"
+                     " GRANT CONNECT ON DATABASE nodedb TO reader; GRANT ALL ON t TO reader;"
+                     " TRUNCATE t; DO 'BEGIN CREATE TEMP TABLE own (id serial); END'")
+    expect(c, "u", '(COMMENT) ("CREATE TABLE") (GRANT)')
+
+
+@test
+def rows_cannot_change_during_their_rewrite(c):
+    with trigger(c, "table_rewrite", INSERT, tags=None):
+        fails("0A000", c.execute, 2, "ALTER TABLE t ALTER v TYPE int USING v * 100")
+    make(c, "CREATE FUNCTION adds(n int) RETURNS bool LANGUAGE plpgsql"
+            " AS $$ BEGIN IF n = 100 THEN %s; END IF; RETURN true; END $$" % INSERT)
+    fails("0A000", c.execute, 2,
+          "ALTER TABLE t ALTER v TYPE int USING v * 100, ADD CHECK (adds(v))")
+    expect(c, "t", "(1)")
+
+
+@test
+def an_end_trigger_changes_the_rewritten_table(c):
+    with trigger(c, "ddl_command_end", INSERT):
+        c.execute(2, CONVERT)
+    expect(c, "t", "(5) (100)")
+    with trigger(c, "sql_drop", INSERT, "ALTER TABLE t ADD w int"):
+        c.execute(2, CONVERT + ", DROP w")
+    expect(c, "t", "(5) (100)")
+
+
+main()
