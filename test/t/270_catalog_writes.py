@@ -5,7 +5,7 @@ import os
 import shutil
 import subprocess
 
-from harness import equal, fails, main, same_everywhere, setup, skip, test
+from harness import equal, fails, fixture, main, needs, same_everywhere, setup, skip, test
 from scenario import BIN, same_schema
 
 setup(nodes=2, conf=["max_prepared_transactions = 1"])
@@ -71,8 +71,8 @@ def refused(c, sql, database=None):
     return error
 
 
-@test
-def every_kind_of_statement_is_refused(c):
+@fixture
+def objects(c):
     c.execute(1, """
         CREATE TYPE stage AS ENUM ('open', 'payed');
         CREATE TABLE bill (id int PRIMARY KEY, stage stage, note varchar(5) DEFAULT 'x');
@@ -80,6 +80,10 @@ def every_kind_of_statement_is_refused(c):
         CREATE FUNCTION relabel() RETURNS int LANGUAGE sql AS $$ %s RETURNING 1 $$;
         CREATE PROCEDURE relabel_and_commit() LANGUAGE plpgsql AS $$ BEGIN %s; COMMIT; END $$
         """ % (RENAME, RENAME))
+
+
+@test
+def every_kind_of_statement_is_refused(c):
     assert '"enumlabel" of type stage' in refused(c, RENAME).detail
     on_ddl = ("CREATE FUNCTION on_ddl() RETURNS event_trigger LANGUAGE plpgsql"
               " AS $$ BEGIN %s; END $$; CREATE EVENT TRIGGER on_ddl ON ddl_command_end"
@@ -174,6 +178,7 @@ def harmless_changes_commit(c):
 
 
 @test
+@needs(harmless_changes_commit)
 def extension_version_is_replicated(c):
     """PostGIS chooses its update script in this way."""
     version = "SELECT extversion FROM pg_extension WHERE extname = 'citext'"
@@ -207,8 +212,8 @@ def build_library(folder):
     return folder + "/direct.so"
 
 
-@test
-def c_code_changes_only_local_tables(c):
+@fixture
+def c_functions(c):
     library = build_library(os.path.dirname(c.servers[1].data))
     c.execute(1, "CREATE FUNCTION swap_files(regclass, regclass) RETURNS boolean"
                  " LANGUAGE c AS '%s';"
@@ -217,6 +222,10 @@ def c_code_changes_only_local_tables(c):
     for name, method in (("alice", "nodedb"), ("bob", "nodedb"), ("own", "heap"), ("own2", "heap")):
         c.execute(1, "CREATE TABLE %s (id serial PRIMARY KEY, name name) USING %s;"
                      " INSERT INTO %s (name) VALUES ('%s')" % (name, method, name, name))
+
+
+@test
+def c_code_changes_only_local_tables(c):
     for sql in ("SELECT swap_files('alice', 'bob')",
                 "SELECT swap_files('own', 'bob')",
                 "SET track_counts = off; DO $$ BEGIN ASSERT swap_files('alice', 'bob'); END $$",
@@ -256,6 +265,7 @@ def c_code_that_a_command_calls_is_refused(c):
 
 
 @test
+@needs(c_code_that_a_command_calls_is_refused)
 def an_immutable_declaration_hides_nothing(c):
     c.execute(1, """
         CREATE FUNCTION pure_swap(regclass, regclass) RETURNS boolean IMMUTABLE LANGUAGE c
