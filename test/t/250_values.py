@@ -602,7 +602,7 @@ def a_transaction_can_change_what_its_values_use(c):
 
 
 @test
-def a_command_cannot_rename_what_its_event_trigger_stored(c):
+def a_command_renames_what_its_event_trigger_stored(c):
     reset_objects(c, "regclass", 1)
     with c.connect(1) as session:
         session.execute("""
@@ -610,7 +610,8 @@ def a_command_cannot_rename_what_its_event_trigger_stored(c):
             CREATE FUNCTION s.note() RETURNS event_trigger LANGUAGE plpgsql
                 AS $$ BEGIN INSERT INTO job VALUES (to_regclass('s.t')); END $$;
             CREATE EVENT TRIGGER note ON ddl_command_start EXECUTE FUNCTION s.note()""")
-        fails("0A000", session.execute, "ALTER TABLE s.t RENAME TO old")
+        session.execute("ALTER TABLE s.t RENAME TO old; DROP EVENT TRIGGER note; COMMIT")
+    everywhere(c, "SELECT string_agg(v::text, ' ') FROM job", "s.old")
 
 
 main()
