@@ -74,6 +74,22 @@ def rows_cannot_change_during_their_rewrite(c):
 
 
 @test
+def the_schema_and_settings_cannot_change_during_a_rewrite(c):
+    set_zone = "SET LOCAL timezone = 'Pacific/Apia'"
+    for body in set_zone, "ALTER TABLE t ADD q int DEFAULT 7":
+        with trigger(c, "table_rewrite", body, tags=None):
+            fails("0A000", c.execute, 2, CONVERT)
+    make(c, "CREATE FUNCTION sets() RETURNS bool LANGUAGE plpgsql"
+            " AS $$ BEGIN %s; RETURN true; END $$" % set_zone)
+    fails("0A000", c.execute, 2, CONVERT + ", ADD CHECK (sets())")
+    for event, body in (("table_rewrite", "SET LOCAL work_mem = 999; CREATE TABLE u (id serial)"),
+                        ("ddl_command_end", set_zone + "; COMMENT ON TABLE t IS 'converted'")):
+        with trigger(c, event, body, tags="'ALTER TABLE'"):
+            c.execute(2, CONVERT)
+        expect(c, "t", "(100)")
+
+
+@test
 def an_end_trigger_changes_the_rewritten_table(c):
     with trigger(c, "ddl_command_end", INSERT):
         c.execute(2, CONVERT)

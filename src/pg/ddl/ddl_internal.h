@@ -266,6 +266,7 @@ extern void ddl_record_encode(StringInfo out, const char *text, const char *sett
 extern List *ddl_record_limits(void);
 /* Likewise all settings of a record, including those limits. */
 extern List *ddl_record_settings(void);
+extern uint64 ddl_record_settings_checksum(void);
 extern void ddl_record_names(DdlRecordKind kind, List *schemas, List *names);
 extern void ddl_record_decode(const char *data, Size len, DdlRecord *out);
 /* Whether the record has the format that introduced results. Raises no error. */

@@ -6,13 +6,15 @@
  *
  * Invariants:
  * 1. The triggers on ddl_command_start fire once, before the command is classified and recorded.
- * 2. Nothing changes the rows of a table between a command's record and its rewrite of that table.
+ * 2. No trigger or other function changes the inputs of a rewrite after the command's record.
  */
 #include "event_triggers.h"
 
 #include "ddl.h"
+#include "ddl_internal.h"
 
 #include "session/read.h"
+#include "util/user_code.h"
 
 #include "access/xact.h"
 #include "commands/event_trigger.h"
@@ -23,8 +25,11 @@
 
 typedef struct Command
 {
+	struct Command *outer;
+	bool creates_table;
 	bool has_fired_start;
 	bool protects_tables;
+	bool protects_settings;
 	List *outer_rewriting; /* ddl_rewriting of the commands around this one */
 } Command;
 
@@ -32,8 +37,7 @@ static Command *current;
 
 void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 {
-	Command command = {.outer_rewriting = ddl_rewriting};
-	Command *outer = current;
+	Command command = {.outer = current, .outer_rewriting = ddl_rewriting};
 
 	current = &command;
 	PG_TRY();
@@ -42,7 +46,7 @@ void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 	}
 	PG_FINALLY();
 	{
-		current = outer;
+		current = command.outer;
 		ddl_rewriting = command.outer_rewriting;
 	}
 	PG_END_TRY();
@@ -84,30 +88,83 @@ void event_triggers_fire_start(const UtilityCall *call)
 	current->has_fired_start = true;
 }
 
-void event_triggers_protect_until_end(const List *tables)
+void event_triggers_protect_until_end(const List *tables, bool converts)
 {
-	current->protects_tables = true;
+	current->protects_tables = tables != NIL;
+	current->protects_settings = tables != NIL && converts;
 	ddl_rewriting = list_concat_copy(ddl_rewriting, tables);
 }
 
+void event_triggers_end_protection(void)
+{
+	if (current->protects_tables)
+		ddl_rewriting = current->outer_rewriting;
+	current->protects_tables = current->protects_settings = false;
+}
+
+pg_noreturn static void refuse_during_rewrite(const char *what, const char *detail)
+{
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("cannot change %s in the middle of ALTER TABLE", what),
+					errdetail("%s The other nodes could compute different rows.", detail),
+					errhint("Make the change before or after the command.")));
+}
+
+/* A new table, such as a trigger's log, is no input of the rewrite, and nor is its placement. */
+void event_triggers_check_nested(Node *stmt)
+{
+	current->creates_table = IsA(stmt, CreateStmt);
+	if (current->creates_table || current->outer == NULL ||
+		(current->outer->creates_table && IsA(stmt, SecLabelStmt)))
+		return;
+	for (const Command *outer = current->outer; outer != NULL; outer = outer->outer)
+		if (outer->protects_tables)
+			refuse_during_rewrite("the schema",
+								  psprintf("A function has run %s.", CreateCommandName(stmt)));
+}
+
 /* The statements of an extension's script are not the current command. */
+static bool is_watching(void)
+{
+	return current != NULL && (current->has_fired_start || current->protects_tables) &&
+		   !creating_extension;
+}
+
 bool event_triggers_want_call(Oid function)
 {
-	return unlikely(current != NULL && (current->has_fired_start || current->protects_tables)) &&
-		   !creating_extension && get_func_rettype(function) == EVENT_TRIGGEROID;
+	return unlikely(is_watching()) &&
+		   (get_func_rettype(function) == EVENT_TRIGGEROID ||
+			(current->protects_settings && function_calls_is_next(function) &&
+			 function_is_user_code(function)));
+}
+
+static bool is_event(const WatchedCall *call, const char *event)
+{
+	return CALLED_AS_EVENT_TRIGGER(call->fcinfo) &&
+		   strcmp(((const EventTriggerData *) call->fcinfo->context)->event, event) == 0;
+}
+
+static Datum call_with_fixed_settings(WatchedCall *call)
+{
+	uint64 before = ddl_record_settings_checksum();
+	Datum result = function_calls_continue(call);
+
+	if (ddl_record_settings_checksum() != before)
+		refuse_during_rewrite(
+			"settings", psprintf("Function %s has changed a setting that affects conversions.",
+								 get_func_name(call->function)));
+	return result;
 }
 
 Datum event_triggers_wrap_call(WatchedCall *call)
 {
-	const char *event;
-
-	if (!event_triggers_want_call(call->function) || !CALLED_AS_EVENT_TRIGGER(call->fcinfo))
+	if (!is_watching())
 		return function_calls_continue(call);
-	event = ((const EventTriggerData *) call->fcinfo->context)->event;
-	if (current->has_fired_start && strcmp(event, "ddl_command_start") == 0)
+	if (current->has_fired_start && is_event(call, "ddl_command_start"))
 		return (Datum) 0;
-	if (current->protects_tables &&
-		(strcmp(event, "sql_drop") == 0 || strcmp(event, "ddl_command_end") == 0))
-		ddl_rewriting = current->outer_rewriting;
+	if (is_event(call, "sql_drop") || is_event(call, "ddl_command_end"))
+		event_triggers_end_protection();
+	if (current->protects_settings && function_is_user_code(call->function))
+		return call_with_fixed_settings(call);
 	return function_calls_continue(call);
 }

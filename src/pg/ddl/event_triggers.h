@@ -12,7 +12,13 @@ extern void event_triggers_run_command(void (*run)(void *call), UtilityCall *cal
 /* Fire the triggers on ddl_command_start now, instead of when PostgreSQL runs the command. */
 extern void event_triggers_fire_start(const UtilityCall *call);
 
-/* Refuse changes of these tables' rows until the triggers at the command's end fire. */
-extern void event_triggers_protect_until_end(const List *tables);
+/*
+ * For a rewrite that every node computes. Until the triggers at the command's end fire, this refuses
+ * changes of the tables' rows and of the schema, and also of the settings if it converts values.
+ */
+extern void event_triggers_protect_until_end(const List *tables, bool converts);
+extern void event_triggers_end_protection(void);
+/* Refuse a replicated command that runs in the middle of such a rewrite. */
+extern void event_triggers_check_nested(Node *stmt);
 
 #endif

@@ -233,6 +233,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	StringInfoData record;
 	Oid			moved;
 
+	event_triggers_check_nested(c->stmt);
 	if (text == NULL)
 		text = ddl_source_text(call->pstmt, call->source);
 	if (IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent)
@@ -292,6 +293,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (outermost && ddl_is_long_index_build(c))
 		commit_chunks_flush();
 	branches_run_command(c, &record, run_with_oids, &with);
+	event_triggers_end_protection();
 	if (with.has_postponed_keys)
 		validate_postponed_keys(c);
 	not_valid_validate(c->stmt);

@@ -96,6 +96,22 @@ ddl_record_settings(void)
 	return list_concat(pairs, ddl_record_limits());
 }
 
+/* It omits the settings of libraries, which a function may load at any time. */
+uint64
+ddl_record_settings_checksum(void)
+{
+	uint64		checksum = 0;
+
+	for (int i = 0; i < lengthof(settings); i++)
+	{
+		const char *current = strchr(settings[i], '.') == NULL ? GetConfigOption(settings[i], true, false) : NULL;
+
+		if (current != NULL)
+			checksum = nd_checksum(current, strlen(current), checksum);
+	}
+	return checksum;
+}
+
 static void
 put_string(NdBuf *buf, const char *s)
 {

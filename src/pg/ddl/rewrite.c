@@ -563,6 +563,7 @@ ddl_rewrite_look(DdlCommand *c)
 {
 	AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
 	Survey		s = {.command = c, .has_results = cluster_runs_0_7()};
+	bool		converts = false;
 	ListCell   *lc;
 
 	if (!IsA(c->stmt, AlterTableStmt) || (stmt->objtype != OBJECT_TABLE && stmt->objtype != OBJECT_FOREIGN_TABLE && stmt->objtype != OBJECT_TYPE))
@@ -583,6 +584,7 @@ ddl_rewrite_look(DdlCommand *c)
 			s.rel = relation_open(relid, AccessExclusiveLock);
 			s.tables = tables_of(c, relid);
 		}
+		converts |= cmd->subtype == AT_AlterColumnType;
 		if (cmd->subtype == AT_AlterColumnType)
 			survey_conversion(&s, cmd->name, (ColumnDef *) cmd->def);
 		else if (cmd->subtype != AT_AddColumn)
@@ -598,7 +600,7 @@ ddl_rewrite_look(DdlCommand *c)
 	if (s.ships_rows && c->rewritten == NIL)
 		ddl_rewriting = list_concat_copy(ddl_rewriting, s.tables);
 	if (!s.ships_rows)
-		event_triggers_protect_until_end(s.tables);
+		event_triggers_protect_until_end(s.tables, converts);
 	if (c->rewritten != NIL && !s.has_results)
 		foreach(lc, stmt->cmds)
 			if (lfirst_node(AlterTableCmd, lc)->subtype == AT_AlterColumnType)
