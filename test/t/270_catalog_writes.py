@@ -152,6 +152,7 @@ def every_kind_of_object_is_protected(c):
 
 
 @test
+@needs(every_kind_of_object_is_protected)
 def harmless_changes_commit(c):
     for sql in (
             "UPDATE pg_class SET reltuples = 5, relpages = 1 WHERE relname = 'bill'",
@@ -241,6 +242,7 @@ def c_code_changes_only_local_tables(c):
 
 
 @test
+@needs(c_code_changes_only_local_tables)
 def c_code_that_a_command_calls_is_refused(c):
     swap = "public.swap_files('public.alice', 'public.bob')"
     c.execute(1, """
