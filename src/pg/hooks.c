@@ -190,7 +190,7 @@ static PlannerHook *const inner_planner_rows[] = {
 };
 
 static const CallWatcher call_watchers[] = {
-	/* Skips an event trigger that has fired already. */
+	/* Skips a start trigger that has fired already, and guards the settings of a rewrite. */
 	{event_triggers_want_call, event_triggers_wrap_call},
 	/* Leaves an extension's script during an event trigger. */
 	{script_wants_call, script_wrap_call},

@@ -27,11 +27,6 @@ def is_waiting(c, session):
                  session.pid) == "t"
 
 
-def outcome(session):
-    session.thread.join(SECONDS)
-    return session.outcome
-
-
 @test
 def no_statement_waits_forever(c):
     for table in TABLES:
@@ -46,7 +41,7 @@ def no_statement_waits_forever(c):
             poll("a wait in " + sql, lambda: is_waiting(c, sessions[-1]), SECONDS)
         c.execute(2, "SELECT nodedb.remove_node($1)", REMOVED)
         equal([(sql, session.outcome) for sql, session in zip(WAITERS, sessions)
-               if outcome(session) not in ("55000", "57P03", "40001")], [])
+               if session.end() not in ("55000", "57P03", "40001")], [])
     c.stop(REMOVED)
     del c.servers[REMOVED]
     for table in TABLES:

@@ -18,7 +18,7 @@ extern bool ddl_code_has_failed;
  */
 extern bool ddl_look_ahead(const char *data, Size len, bool is_first);
 
-/* Tables whose rows travel when the running command ends (rewrite.c); whoever changes a row of one meanwhile asks ddl_rewrite_check(), which refuses it. */
+/* Tables that a running command may rewrite (rewrite.c, event_triggers.c). ddl_rewrite_check() refuses changes of their rows. */
 extern List *ddl_rewriting;
 extern void ddl_rewrite_check(Oid relid);
 

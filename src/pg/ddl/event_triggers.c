@@ -52,7 +52,7 @@ void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 	PG_END_TRY();
 }
 
-/* Three tags do not tell whether the object belongs to a database. */
+/* GRANT, COMMENT and SECURITY LABEL fire no triggers for shared objects, such as roles. */
 static bool fires_triggers(Node *stmt)
 {
 	if (IsA(stmt, GrantStmt))
@@ -110,7 +110,7 @@ pg_noreturn static void refuse_during_rewrite(const char *what, const char *deta
 					errhint("Make the change before or after the command.")));
 }
 
-/* A new table, such as a trigger's log, is no input of the rewrite, and nor is its placement. */
+/* Creating and placing a table, such as a trigger's log, cannot affect the rewrite. */
 void event_triggers_check_nested(Node *stmt)
 {
 	current->creates_table = IsA(stmt, CreateStmt);
