@@ -45,6 +45,16 @@ def the_command_sees_the_rows_of_a_start_trigger(c):
 
 
 @test
+def a_stable_function_does_not_see_the_rows_of_a_start_trigger(c):
+    with trigger(c, "ddl_command_start", "UPDATE u SET n = 9", "CREATE TABLE u AS SELECT 3 AS n",
+                 "CREATE FUNCTION factor() RETURNS int STABLE RETURN (TABLE u)"):
+        c.execute(2, "ALTER TABLE t ADD w int DEFAULT factor(),"
+                     " ALTER v TYPE int USING v * factor()")
+    expect(c, "t", "(3,3)")
+    expect(c, "u", "(9)")
+
+
+@test
 def the_command_sees_the_schema_changes_of_a_start_trigger(c):
     with trigger(c, "ddl_command_start", "DROP VIEW shown", "CREATE VIEW shown AS TABLE t"):
         c.execute(2, CONVERT)
@@ -82,11 +92,17 @@ def the_schema_and_settings_cannot_change_during_a_rewrite(c):
     make(c, "CREATE FUNCTION sets() RETURNS bool LANGUAGE plpgsql"
             " AS $$ BEGIN %s; RETURN true; END $$" % set_zone)
     fails("0A000", c.execute, 2, CONVERT + ", ADD CHECK (sets())")
-    for event, body in (("table_rewrite", "SET LOCAL work_mem = 999; CREATE TABLE u (id serial)"),
+    fails("0A000", c.execute, 2,
+          CONVERT + ", ADD CHECK (set_config('timezone', 'Pacific/Apia', true) <> '')")
+    keep_log = ("PERFORM set_config('work_mem', '999', true); DROP TABLE IF EXISTS u;"
+                " CREATE TABLE u (id serial); CREATE INDEX ON u (id); ALTER TABLE u ADD note text;"
+                " GRANT SELECT ON u TO public; COMMENT ON TABLE t IS 'rewritten'")
+    for event, body in (("table_rewrite", keep_log),
                         ("ddl_command_end", set_zone + "; COMMENT ON TABLE t IS 'converted'")):
         with trigger(c, event, body, tags="'ALTER TABLE'"):
             c.execute(2, CONVERT)
         expect(c, "t", "(100)")
+        same_schema(c)
 
 
 @test

@@ -475,6 +475,11 @@ static bool changes_only_tables_and_names(const DdlCommand *c)
 	return true;
 }
 
+bool confined_changes_other_objects(const DdlCommand *c)
+{
+	return !changes_only_code(c->stmt) && !changes_only_tables_and_names(c);
+}
+
 /* The transaction then has a conflicting key already, or no other one can see the relation. */
 static bool has_written_relation(Oid relid)
 {

@@ -25,6 +25,8 @@ extern List *confined_keys(const DdlCommand *c);
  * schema changes meanwhile. This reserves nothing, and may miss a command.
  */
 extern void confined_await_conflicts(const DdlCommand *c);
+/* Whether a command may do more than change its tables, change code, or add named objects. */
+extern bool confined_changes_other_objects(const DdlCommand *c);
 /* After any replicated command has run. */
 extern void confined_note_command(const DdlCommand *c);
 

@@ -10,8 +10,9 @@
  */
 #include "event_triggers.h"
 
+#include "confined.h"
 #include "ddl.h"
-#include "ddl_internal.h"
+#include "table_locks.h"
 
 #include "session/read.h"
 #include "util/user_code.h"
@@ -21,12 +22,14 @@
 #include "commands/extension.h"
 #include "tcop/utility.h"
 #include "utils/evtcache.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 
 typedef struct Command
 {
 	struct Command *outer;
-	bool creates_table;
+	int call_depth; /* function_call_depth outside the functions that it calls */
 	bool has_fired_start;
 	bool protects_tables;
 	bool protects_settings;
@@ -37,7 +40,8 @@ static Command *current;
 
 void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 {
-	Command command = {.outer = current, .outer_rewriting = ddl_rewriting};
+	Command command = {
+		.outer = current, .call_depth = function_call_depth, .outer_rewriting = ddl_rewriting};
 
 	current = &command;
 	PG_TRY();
@@ -88,6 +92,15 @@ void event_triggers_fire_start(const UtilityCall *call)
 	current->has_fired_start = true;
 }
 
+void event_triggers_push_new_snapshot(void)
+{
+	CommandId before_triggers = GetActiveSnapshot()->curcid;
+
+	PushCopiedSnapshot(GetTransactionSnapshot());
+	if (current->has_fired_start)
+		GetActiveSnapshot()->curcid = before_triggers;
+}
+
 void event_triggers_protect_until_end(const List *tables, bool converts)
 {
 	current->protects_tables = tables != NIL;
@@ -110,17 +123,34 @@ pg_noreturn static void refuse_during_rewrite(const char *what, const char *deta
 					errhint("Make the change before or after the command.")));
 }
 
-/* Creating and placing a table, such as a trigger's log, cannot affect the rewrite. */
-void event_triggers_check_nested(Node *stmt)
+/* Commands on other tables, such as a trigger's log, cannot affect the rewrite. */
+static bool may_affect_rewrite(const DdlCommand *c)
 {
-	current->creates_table = IsA(stmt, CreateStmt);
-	if (current->creates_table || current->outer == NULL ||
-		(current->outer->creates_table && IsA(stmt, SecLabelStmt)))
-		return;
+	const ListCell *cell;
+
+	if (IsA(c->stmt, DropStmt) && c->named == NIL)
+		return false;
+	foreach (cell, c->relations)
+		if (list_member_oid(ddl_rewriting, lfirst_oid(cell)) &&
+			ddl_relation_lock_mode(c, lfirst_oid(cell)) == AccessExclusiveLock)
+			return true;
+	return confined_changes_other_objects(c);
+}
+
+void event_triggers_check_nested(const DdlCommand *c)
+{
 	for (const Command *outer = current->outer; outer != NULL; outer = outer->outer)
-		if (outer->protects_tables)
+		if (outer->protects_tables && may_affect_rewrite(c))
 			refuse_during_rewrite("the schema",
-								  psprintf("A function has run %s.", CreateCommandName(stmt)));
+								  psprintf("A function has run %s.", CreateCommandName(c->stmt)));
+}
+
+/* Calls of built-in functions cannot be watched. Only this one changes settings. */
+void event_triggers_check_function(Oid function)
+{
+	if (function == F_SET_CONFIG && current != NULL && current->protects_settings &&
+		function_call_depth == current->call_depth)
+		refuse_during_rewrite("settings", "An expression calls set_config().");
 }
 
 /* The statements of an extension's script are not the current command. */

@@ -4,6 +4,8 @@
 #ifndef NODEDB_DDL_EVENT_TRIGGERS_H
 #define NODEDB_DDL_EVENT_TRIGGERS_H
 
+#include "ddl_internal.h"
+
 #include "hooks.h"
 
 /* Call `run` for one command at its origin. The other functions concern the innermost such call. */
@@ -11,6 +13,8 @@ extern void event_triggers_run_command(void (*run)(void *call), UtilityCall *cal
 
 /* Fire the triggers on ddl_command_start now, instead of when PostgreSQL runs the command. */
 extern void event_triggers_fire_start(const UtilityCall *call);
+/* Like the active snapshot, which STABLE functions use, the new one hides those triggers' rows. */
+extern void event_triggers_push_new_snapshot(void);
 
 /*
  * For a rewrite that every node computes. Until the triggers at the command's end fire, this refuses
@@ -18,7 +22,8 @@ extern void event_triggers_fire_start(const UtilityCall *call);
  */
 extern void event_triggers_protect_until_end(const List *tables, bool converts);
 extern void event_triggers_end_protection(void);
-/* Refuse a replicated command that runs in the middle of such a rewrite. */
-extern void event_triggers_check_nested(Node *stmt);
+/* Refuse a replicated command or a function in an expression if it could affect such a rewrite. */
+extern void event_triggers_check_nested(const DdlCommand *c);
+extern void event_triggers_check_function(Oid function);
 
 #endif

@@ -233,7 +233,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	StringInfoData record;
 	Oid			moved;
 
-	event_triggers_check_nested(c->stmt);
+	event_triggers_check_nested(c);
 	if (text == NULL)
 		text = ddl_source_text(call->pstmt, call->source);
 	if (IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent)
@@ -253,7 +253,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	grant_locks_record(c->stmt);
 	/* Queries of the command see what the reservation waited for. */
 	if (own_snapshot)
-		PushActiveSnapshot(GetTransactionSnapshot());
+		event_triggers_push_new_snapshot();
 	find_results(c);
 	if (IsA(c->stmt, SecLabelStmt))
 		ddl_placement_lock((SecLabelStmt *) c->stmt);

@@ -8,6 +8,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "event_triggers.h"
 #include "catalog_rows.h"
 #include "definitions.h"
 #include "index_unshared.h"
@@ -113,6 +114,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		ddl_mark_replicated(&(ObjectAddress) {classid, objid, 0});
 	if (classid == RelationRelationId && subid == 0)
 		index_unshared_object_access(access, objid);
+	if (access == OAT_FUNCTION_EXECUTE)
+		event_triggers_check_function(objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
 	if (access == OAT_DROP && classid == RelationRelationId && !nodedb_replicate_ddl && !apply_active)
