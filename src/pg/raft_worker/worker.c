@@ -339,7 +339,8 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	config.append_bytes_max = 1 << 20;
 	config.inflight_max = 256;
 	config.spares = true;
-	config.inflight_bytes_max = 16 << 20;
+	/* Linux's default limit of a socket's send buffer. For a slow follower, more would only wait in this process, in two copies. */
+	config.inflight_bytes_max = 4 << 20;
 	config.uncommitted_bytes_max = 64 << 20;
 	config.certifier = rw.limits;
 	config.checkpoint_every = CHECKPOINT_EVERY;
