@@ -291,7 +291,7 @@ static bool await_node(const DataNode *node, int version, bool is_loaded, uint64
 	return false;
 }
 
-void calls_await_version(int version, bool is_loaded)
+static void await_nodes(int version, bool is_loaded, int level)
 {
 	uint64 end_ms = monotonic_ms() + CHANGE_TIMEOUT_MS;
 	List *nodes = list_data_nodes();
@@ -299,21 +299,21 @@ void calls_await_version(int version, bool is_loaded)
 
 	foreach (cell, nodes)
 		if (!await_node(lfirst(cell), version, is_loaded, end_ms))
-			ereport(WARNING,
+			ereport(level,
 					(errmsg("node \"%s\" does not have the new configuration yet",
 							((DataNode *) lfirst(cell))->name),
 					 errdetail("The change is committed. The node checks and uses it when it has "
 							   "caught up.")));
 }
 
+void calls_await_version(int version, bool is_loaded)
+{
+	await_nodes(version, is_loaded, WARNING);
+}
+
 void calls_await_earlier_reload(int version)
 {
-	uint64 end_ms = monotonic_ms() + CHANGE_TIMEOUT_MS;
-	List *nodes = list_data_nodes();
-	ListCell *cell;
-
-	foreach (cell, nodes)
-		(void) await_node(lfirst(cell), version, true, end_ms);
+	await_nodes(version, true, DEBUG1);
 }
 
 static void return_setting(ReturnSetInfo *result, const DataNode *node, uint8 flags,
