@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from harness import equal, fails, long_test, main, poll, setup, test
+from harness import equal, fails, fixture, long_test, main, needs, poll, setup, test
 from cli import Running, nodedb
 import cluster
 import replicas
@@ -58,11 +58,15 @@ def groups(c, *tables, database=None):
     return seen[0]
 
 
-@test
-def a_dry_run_gives_reasons_and_changes_nothing(c):
+@fixture
+def shop(c):
     c.execute(1, "CREATE DATABASE shop")
     c.execute(1, SHOP, database="shop")
     c.execute(1, "ANALYZE sparse", database="shop")
+
+
+@test
+def a_dry_run_gives_reasons_and_changes_nothing(c):
     server = c.servers[1]
     lines = nodedb(server, *SHARD, "--dry-run").stdout.splitlines()[1:]
     equal([line.split()[:2] for line in lines], [["public." + row[0], row[1]] for row in PLAN])
@@ -216,6 +220,7 @@ def tables_follow_their_schema(c):
 
 
 @test
+@needs(tables_follow_their_schema)
 def a_split_keeps_a_schema_together(c):
     c.execute(1, "CREATE SCHEMA t; SELECT nodedb.place_schema('t', 5);"
               "CREATE TABLE t.a (); CREATE TABLE t.b ()")
