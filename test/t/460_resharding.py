@@ -5,10 +5,11 @@ Each node lacks one of the groups 2 to 4. Results are compared with a database t
 replicate.
 """
 import re
+import subprocess
 
 from harness import equal, fails, fixture, long_test, main, setup, test
 import replicas
-from cluster import poll
+from cluster import BIN, poll
 from lock_sessions import Load, Sessions
 from postgres import MAJOR
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
@@ -239,6 +240,30 @@ def older_snapshots_get_a_serialization_failure(c):
                     fails("40001", reader.execute, sql)
                     reader.execute("ROLLBACK TO s")
                 equal(reader.value("SELECT count(*) FROM account"), "60")
+
+
+@test
+def a_dump_fails_if_its_table_was_resharded_after_its_snapshot(c):
+    def dump(*options):
+        return subprocess.run([BIN + "/pg_dump", c.dsn(2, "dumped"), *options],
+                              capture_output=True, text=True)
+
+    c.execute(1, "CREATE DATABASE dumped")
+    c.execute(1, "CREATE TABLE item AS SELECT 7 AS k; CREATE TABLE other AS TABLE item",
+              database="dumped")
+    for call in ("create_distributed_table('item', 'k', 2)", "change_shard_count('item', 3)",
+                 "undistribute_table('item')"):
+        with c.connect(2, database="dumped") as exporter:
+            exporter.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+            snapshot = "--snapshot=" + exporter.value("SELECT pg_export_snapshot()")
+            c.execute(1, "SELECT nodedb." + call, database="dumped")
+            c.wait_caught_up()
+            for part in "--data-only", "--schema-only":
+                failed = dump(snapshot, part, "-t", "item")
+                assert failed.returncode and "could not serialize" in failed.stderr, (call, failed)
+            assert "\n7\n" in dump(snapshot, "-t", "other").stdout
+        assert "\n7\n" in dump("-t", "item").stdout
+    c.execute(1, "DROP DATABASE dumped")
 
 
 @test

@@ -8,6 +8,7 @@
  * 1. The merged tables are chosen once, under the dump's snapshot, when pg_dump lists the tables.
  * 2. A table is dumped as partitions only if a shard differs from it, or is selected by name.
  * 3. A pattern selects or excludes a table with all its shards, unless it spells out a shard's name.
+ * 4. A dump fails if a table that it selects has other shards than in its snapshot.
  */
 #include "catalog_view.h"
 
@@ -26,6 +27,7 @@
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
@@ -313,19 +315,31 @@ void shard_dump_adapt_query(Query *query, bool database_has_shards)
 		catalog_view_apply(query, VIEW_OF_DUMP);
 }
 
+/* Otherwise the dump would describe the table with its former shards, but without their rows. */
+static void require_unchanged_shards(Oid relid)
+{
+	List *tables = shard_tree_is_sharded(relid) ? find_inheritance_children(relid, NoLock)
+												: list_make1_oid(relid);
+	ListCell *cell;
+
+	foreach (cell, tables)
+		resharded_check(lfirst_oid(cell), GetTransactionSnapshot());
+}
+
 /* pg_dump locks the tables that it has selected. It prints a warning only with --verbose. */
 void shard_dump_check_locked(const LockStmt *stmt)
 {
 	ListCell *cell;
 
-	foreach (cell, dump.relations != NULL ? stmt->relations : NIL)
+	if (!shard_dump_is_running() || !IsolationUsesXactSnapshot() || !FirstSnapshotSet)
+		return;
+	foreach (cell, stmt->relations)
 	{
 		Oid relid = RangeVarGetRelid(lfirst(cell), NoLock, true);
 
-		/* Even a dump without rows would lack the bounds and indexes of the former shards. */
-		if (get_rel_relispartition(relid))
-			resharded_check(relid, GetTransactionSnapshot());
-		if (!nodedb_show_shards && shard_dump_find(relid) == NULL && shard_tree_is_sharded(relid))
+		require_unchanged_shards(relid);
+		if (dump.relations != NULL && !nodedb_show_shards && shard_dump_find(relid) == NULL &&
+			shard_tree_is_sharded(relid))
 			ereport(WARNING,
 					(errmsg("the rows of table \"%s\" are dumped under the names of its shards",
 							get_rel_name(relid)),
