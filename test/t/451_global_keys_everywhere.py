@@ -42,6 +42,21 @@ def reindex_finds_a_concurrent_duplicate(c):
 
 
 @test
+def a_value_stays_claimed_when_its_type_is_altered(c):
+    c.execute(1, """CREATE TYPE hue AS ENUM ('a', 'b'); CREATE TYPE spot AS (x int);
+        CREATE TABLE dot (k int, h hue UNIQUE INITIALLY DEFERRED, s spot UNIQUE INITIALLY DEFERRED);
+        INSERT INTO dot VALUES (1, 'a', '(1)')""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('dot', 'k', 4)")
+    rename = "ALTER TYPE hue RENAME VALUE 'a' TO 'x'; ALTER TYPE hue RENAME VALUE 'b' TO 'a'"
+    fails("23505", c.execute, 1, "INSERT INTO dot VALUES (2, 'a');" + rename)
+    fails("23505", c.execute, 1,
+          "INSERT INTO dot VALUES (2, NULL, '(1)'); ALTER TYPE spot ADD ATTRIBUTE y int")
+    c.execute(1, "INSERT INTO dot VALUES (2, 'a'); UPDATE dot SET h = 'b' WHERE k = 1;" + rename)
+    equal(c.execute(2, "SELECT h FROM dot ORDER BY k"), [("a",), ("x",)])
+    c.execute(1, "DROP TABLE dot; DROP TYPE hue, spot")
+
+
+@test
 def resharding_does_not_excuse_a_deferred_duplicate(c):
     c.execute(1, global_keys.RESET)
     fails(("23505", "55006"), c.execute, 1, """BEGIN; SET CONSTRAINTS ALL DEFERRED;

@@ -10,7 +10,7 @@
 
 #include "lib/stringinfo.h"
 
-/* The encoded value follows. */
+/* The serialized value follows. */
 typedef struct Claim
 {
 	uint64 table_hash;

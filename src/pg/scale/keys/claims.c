@@ -35,6 +35,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "miscadmin.h"
+#include "utils/datum.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -76,6 +77,37 @@ static void leave_scratch(MemoryContext caller)
 
 pg_noreturn static void raise_duplicate(KeySearch *search, int number);
 
+/* Unlike the encoding for a search, this stays valid if the transaction renames an enum's label. */
+static void serialize_value(StringInfo out, TupleDesc columns, const Datum *values,
+							const bool *nulls)
+{
+	for (int i = 0; i < columns->natts; i++)
+	{
+		Form_pg_attribute column = TupleDescAttr(columns, i);
+		Datum value = values[i];
+		char *end;
+
+		if (!nulls[i] && column->attlen == -1)
+			value = PointerGetDatum(PG_DETOAST_DATUM_PACKED(value));
+		enlargeStringInfo(
+			out, (int) datumEstimateSpace(value, nulls[i], column->attbyval, column->attlen));
+		end = out->data + out->len;
+		datumSerialize(value, nulls[i], column->attbyval, column->attlen, &end);
+		out->len = (int) (end - out->data);
+	}
+}
+
+static void add_serialized_value(KeySearch *search, const char *serialized)
+{
+	char *next = unconstify(char *, serialized);
+	Datum values[INDEX_MAX_KEYS];
+	bool nulls[INDEX_MAX_KEYS];
+
+	for (int i = 0; i < search->key->columns->natts; i++)
+		values[i] = datumRestore(&next, &nulls[i]);
+	key_search_encode(&search->values, search->key, values, nulls);
+}
+
 static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 {
 	Claim claim = {.table_hash = part->key->table_hash, .index = part->key->index};
@@ -86,7 +118,7 @@ static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 	if (!keys_index_values(rel, part->index, row, values, nulls))
 		return false;
 	initStringInfo(&value);
-	key_search_encode(&value, part->key, values, nulls);
+	serialize_value(&value, part->key->columns, values, nulls);
 	claim.hash = keys_value_or_null(part->index, values, nulls);
 	claim.value_bytes = value.len;
 	stream_order_check_addition(rel, part->key, claim.hash);
@@ -212,7 +244,7 @@ static Batch read_batch(uint64 *position)
 
 		if (search == NULL)
 			continue;
-		appendBinaryStringInfo(&search->values, value, claim.value_bytes);
+		add_serialized_value(search, value);
 		batch.owners = lappend(batch.owners, search);
 		batch.numbers = lappend_int(batch.numbers, search->count++);
 	}
