@@ -15,6 +15,7 @@
  * 3. The table's expressions are parsed and evaluated as its owner, on every node.
  * 4. If the origin crashes between the commit in the log and its local commit, it replays the entry
  *    like a replica. The old table is then renamed (local_rename.c), so no row is lost.
+ * 5. Event triggers see one ALTER command, and none of the generated ones.
  */
 #include "convert.h"
 
@@ -134,7 +135,7 @@ static void run_command(char *command)
 	ErrorContextCallback context = {error_context_stack, describe_step, command};
 
 	error_context_stack = &context;
-	ddl_run(command);
+	ddl_run_unreported(command);
 	error_context_stack = context.previous;
 }
 
@@ -257,12 +258,6 @@ static void restore_rows(Oid relid, const SavedRows *rows)
 	Relation rel = table_open(relid, RowExclusiveLock);
 	Rights caller = rights_of_role(rel->rd_rel->relowner, NULL);
 
-	if (RelationGetNumberOfAttributes(rel) != rows->columns->natts ||
-		RelationGetIndexList(rel) != NIL)
-		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-						errmsg("cannot replicate relation \"%s\"", RelationGetRelationName(rel)),
-						errdetail("An event trigger has changed the new table."),
-						errhint("Disable the event trigger while you run the command.")));
 	locked_rows_read_saved(rows, insert_row, rel);
 	rights_back(&caller);
 	table_close(rel, NoLock);
@@ -471,7 +466,7 @@ bool convert_run(Node *stmt)
 			make_replicated(relid);
 		else if (set_method != NULL)
 			make_local(relid, method_of(set_method));
-		return true;
+		return scope == DDL_NODE;
 	}
 }
 
