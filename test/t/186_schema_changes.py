@@ -60,6 +60,36 @@ def placed_groups(c):
 
 
 @test
+def a_conversion_reads_the_old_rows_of_its_own_table_or_fails(c):
+    convert = "ALTER TABLE staff ALTER boss TYPE int USING %s(boss)"
+    compare(c, f"""
+        CREATE TABLE staff (id int PRIMARY KEY, badge int, boss int)
+        INSERT INTO staff SELECT g, 21 - g, g FROM generate_series(1, 20) g
+        CREATE FUNCTION id_of(int) RETURNS int STABLE LANGUAGE sql\
+            AS 'SELECT id FROM staff WHERE badge = $1'
+        CREATE FUNCTION boss_of(int) RETURNS int LANGUAGE sql\
+            AS 'SELECT boss FROM staff WHERE badge = $1'
+        SELECT nodedb.place_table('staff', 2)
+        {convert % "id_of"}
+        {convert % "boss_of"}""")
+    same_rows(c, "staff")
+    fails("0A000", c.execute, 1,
+          "DECLARE old CURSOR FOR SELECT id_of(g) FROM generate_series(1, 2) g;"
+          " UPDATE staff SET badge = 0; ALTER TABLE staff ADD z regclass[] DEFAULT '{staff}';"
+          " FETCH old")
+    fails("0A000", c.execute, 1, """
+        CREATE FUNCTION save() RETURNS event_trigger LANGUAGE plpgsql
+            AS 'BEGIN CREATE TABLE saved AS TABLE staff; END';
+        CREATE EVENT TRIGGER save ON table_rewrite EXECUTE FUNCTION save();""" + convert % "-")
+    make(c, "SELECT nodedb.create_distributed_table('staff', 'id', 3)")
+    for function in "id_of", "boss_of":
+        fails("0A000", c.execute, 1, convert % function)
+    compare(c, "ALTER FUNCTION id_of VOLATILE\n" + convert % "id_of")
+    same_rows(c, "staff")
+    compare(c, "DROP TABLE staff; DROP FUNCTION id_of, boss_of")
+
+
+@test
 def constraints_see_remote_rows(c):
     compare(c, """
         CREATE DOMAIN amount AS int

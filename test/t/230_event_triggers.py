@@ -106,6 +106,28 @@ def the_schema_and_settings_cannot_change_during_a_rewrite(c):
 
 
 @test
+def a_rewrite_trigger_changes_a_row_type_of_the_conversion(c):
+    with trigger(c, "table_rewrite", "ALTER TABLE u ADD b int", "CREATE TABLE u (a int)",
+                 tags=None):
+        c.execute(2, "ALTER TABLE t ALTER v TYPE text USING ROW(v)::u::text")
+    expect(c, "t", '("(1,)")')
+    with trigger(c, "table_rewrite", "ALTER TYPE pair ADD ATTRIBUTE b int",
+                 "CREATE TYPE pair AS (a int)", tags=None):
+        c.execute(2, "ALTER TABLE t ALTER v TYPE text USING ROW(v)::pair::text")
+    expect(c, "t", '("(1,)")')
+
+
+@test
+def replicating_a_local_table_is_one_command_for_triggers(c):
+    for event, rows in (("ddl_command_start", '("ALTER TABLE")'), ("sql_drop", None),
+                        ("ddl_command_end", '("ALTER TABLE")')):
+        with trigger(c, event, "INSERT INTO u VALUES (tg_tag)",
+                     "CREATE TABLE u (tag text, id serial PRIMARY KEY) USING heap", tags=None):
+            c.execute(1, "ALTER TABLE u SET ACCESS METHOD nodedb")
+        expect(c, "(SELECT tag FROM u)", rows)
+
+
+@test
 def an_end_trigger_changes_the_rewritten_table(c):
     with trigger(c, "ddl_command_end", INSERT):
         c.execute(2, CONVERT)

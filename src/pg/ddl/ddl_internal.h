@@ -49,6 +49,8 @@ typedef struct DdlCommand
 
 	/* rewrite.c */
 	List	   *rewritten;		/* oids of tables whose rows travel behind the command */
+	List	   *changed_tables; /* oids of tables that it may rewrite, including partitioned ones */
+	List	   *changed_columns;	/* names of their columns that may get new values */
 
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */

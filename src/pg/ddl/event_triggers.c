@@ -12,6 +12,7 @@
 
 #include "confined.h"
 #include "ddl.h"
+#include "rewrite_reads.h"
 #include "table_locks.h"
 
 #include "session/read.h"
@@ -33,6 +34,8 @@ typedef struct Command
 	bool has_fired_start;
 	bool protects_tables;
 	bool protects_settings;
+	bool in_rewrite_trigger;
+	RewriteReads *reads;
 	List *outer_rewriting; /* ddl_rewriting of the commands around this one */
 } Command;
 
@@ -113,6 +116,19 @@ void event_triggers_end_protection(void)
 	if (current->protects_tables)
 		ddl_rewriting = current->outer_rewriting;
 	current->protects_tables = current->protects_settings = false;
+	current->reads = NULL;
+}
+
+void event_triggers_watch_reads(const DdlCommand *c)
+{
+	current->reads = rewrite_reads_begin(c);
+}
+
+void event_triggers_check_query(const QueryDesc *query)
+{
+	for (const Command *command = current; command != NULL; command = command->outer)
+		if (command->reads != NULL && query->snapshot != NULL)
+			rewrite_reads_check(command->reads, query, command->in_rewrite_trigger);
 }
 
 pg_noreturn static void refuse_during_rewrite(const char *what, const char *detail)
@@ -156,7 +172,7 @@ void event_triggers_check_function(Oid function)
 /* The statements of an extension's script are not the current command. */
 static bool is_watching(void)
 {
-	return current != NULL && (current->has_fired_start || current->protects_tables) &&
+	return current != NULL && (current->has_fired_start || current->reads != NULL) &&
 		   !creating_extension;
 }
 
@@ -188,13 +204,22 @@ static Datum call_with_fixed_settings(WatchedCall *call)
 
 Datum event_triggers_wrap_call(WatchedCall *call)
 {
+	bool is_rewrite_trigger = is_event(call, "table_rewrite");
+	Datum result;
+
 	if (!is_watching())
 		return function_calls_continue(call);
 	if (current->has_fired_start && is_event(call, "ddl_command_start"))
 		return (Datum) 0;
 	if (is_event(call, "sql_drop") || is_event(call, "ddl_command_end"))
 		event_triggers_end_protection();
+	if (is_rewrite_trigger)
+		current->in_rewrite_trigger = true;
 	if (current->protects_settings && function_is_user_code(call->function))
-		return call_with_fixed_settings(call);
-	return function_calls_continue(call);
+		result = call_with_fixed_settings(call);
+	else
+		result = function_calls_continue(call);
+	if (is_rewrite_trigger)
+		current->in_rewrite_trigger = false;
+	return result;
 }

@@ -26,4 +26,8 @@ extern void event_triggers_end_protection(void);
 extern void event_triggers_check_nested(const DdlCommand *c);
 extern void event_triggers_check_function(Oid function);
 
+/* Until the same point, refuse the queries that would not find the old rows (rewrite_reads.h). */
+extern void event_triggers_watch_reads(const DdlCommand *c);
+extern void event_triggers_check_query(const QueryDesc *query);
+
 #endif

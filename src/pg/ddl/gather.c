@@ -15,6 +15,7 @@
  * 4. Rows from group 1 are never shipped, because every node has them.
  * 5. Shards that are split or merged in place are not shipped either. The origin lacks the rows of
  *    the remote ones, so that transaction belongs to a worker and reads nothing (shards/queue.c).
+ * 6. Copied rows are frozen, so the command's own snapshot shows them. Earlier ones are refused.
  */
 #include "gather.h"
 
@@ -32,11 +33,13 @@
 #include "state/replica/resharded.h"
 #include "scale/remote/statistics.h"
 #include "session/read.h"
+#include "shard_tree.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
 #include "util/process_mode.h"
 
 #include "access/table.h"
+#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/namespace.h"
@@ -54,13 +57,19 @@ typedef struct Gathered
 {
 	Oid relid;
 	SubTransactionId since;
+	CommandId copied_at; /* of remote rows; FirstCommandId if there were none */
 } Gathered;
 
 static HTAB *gathered; /* in TopTransactionContext */
 
+static Gathered *find_gathered(Oid relid)
+{
+	return gathered != NULL ? hash_search(gathered, &relid, HASH_FIND, NULL) : NULL;
+}
+
 bool gather_has_table(Oid relid)
 {
-	return gathered != NULL && hash_search(gathered, &relid, HASH_FIND, NULL) != NULL;
+	return find_gathered(relid) != NULL;
 }
 
 void gather_keep(Oid relid)
@@ -78,7 +87,7 @@ void gather_keep(Oid relid)
 	}
 	entry = hash_search(gathered, &relid, HASH_ENTER, &found);
 	if (!found)
-		entry->since = GetCurrentSubTransactionId();
+		*entry = (Gathered){relid, GetCurrentSubTransactionId(), FirstCommandId};
 	/* Plans and index routines depend on the locality. A rollback repeats the invalidation. */
 	CacheInvalidateRelcacheByRelid(relid);
 	CommandCounterIncrement();
@@ -92,7 +101,7 @@ static void store_row(TupleTableSlot *row, void *sink)
 	locked_rows_put(sink, row->tts_values, row->tts_isnull);
 }
 
-static void gather_table(Oid relid)
+static void gather_table(Oid relid, CommandId command)
 {
 	Relation rel = table_open(relid, AccessExclusiveLock);
 	ReindexParams params = {0};
@@ -110,8 +119,10 @@ static void gather_table(Oid relid)
 	table_close(rel, NoLock);
 
 	gather_keep(relid);
+	find_gathered(relid)->copied_at = command;
 	ddl_empty_table(relid);
 	sink = locked_rows_open_sink(relid, rows.columns);
+	sink.options |= TABLE_INSERT_FROZEN;
 	locked_rows_read_saved(&rows, store_row, &sink);
 	locked_rows_close_sink(&sink);
 	CommandCounterIncrement();
@@ -121,11 +132,33 @@ static void gather_table(Oid relid)
 
 void gather_rows(const List *relids)
 {
+	CommandId command = GetCurrentCommandId(false);
 	const ListCell *cell;
 
 	if (replicas_are_partial())
 		foreach (cell, relids)
-			gather_table(lfirst_oid(cell));
+			gather_table(lfirst_oid(cell), command);
+}
+
+void gather_check_query(const QueryDesc *query)
+{
+	ListCell *cell;
+
+	if (likely(gathered == NULL) || query->snapshot == NULL)
+		return;
+	foreach (cell, query->plannedstmt->rtable)
+	{
+		const Gathered *table = find_gathered(lfirst_node(RangeTblEntry, cell)->relid);
+
+		if (table != NULL && query->snapshot->curcid < table->copied_at)
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot read table \"%s\" with a snapshot from before its schema change",
+						shard_tree_application_name(table->relid)),
+				 errdetail("The change has kept only the latest versions of its remote rows."),
+				 errhint("Finish reading before the change, or use a VOLATILE function.")));
+	}
 }
 
 /* ---- moves between data groups ---- */

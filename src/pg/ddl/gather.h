@@ -8,11 +8,15 @@
 
 #include "ddl_internal.h"
 
+#include "executor/execdesc.h"
+
 extern bool gather_has_table(Oid relid);
 /* Keep using this node's file, which has all of the table's rows, whatever its group becomes. */
 extern void gather_keep(Oid relid);
 /* Copy the rows of those tables that are remote into their files on this node, and keep them. */
 extern void gather_rows(const List *relids);
+/* Refuse a query whose snapshot may need rows that were outdated when they were copied. */
+extern void gather_check_query(const QueryDesc *query);
 
 /* Whether changing the table's shards or data group has to send its rows through the log. */
 extern bool gather_must_ship(Oid relid);

@@ -292,6 +292,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		ddl_before_change(c->relations);
 	if (outermost && ddl_is_long_index_build(c))
 		commit_chunks_flush();
+	event_triggers_watch_reads(c);
 	branches_run_command(c, &record, run_with_oids, &with);
 	event_triggers_end_protection();
 	if (with.has_postponed_keys)

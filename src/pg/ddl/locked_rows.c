@@ -134,7 +134,8 @@ RowSink locked_rows_open_sink(Oid relid, TupleDesc columns)
 	return (RowSink){.rel = rel,
 					 .sources = pg_attrmap_by_name(columns, RelationGetDescr(rel)),
 					 .bulk = GetBulkInsertState(),
-					 .command = GetCurrentCommandId(true)};
+					 .command = GetCurrentCommandId(true),
+					 .options = TABLE_INSERT_SKIP_FSM | TABLE_INSERT_NO_LOGICAL};
 }
 
 void locked_rows_put(RowSink *sink, const Datum *values, const bool *nulls)
@@ -151,7 +152,7 @@ void locked_rows_put(RowSink *sink, const Datum *values, const bool *nulls)
 		own_values[i] = own_nulls[i] ? (Datum) 0 : values[source - 1];
 	}
 	heap_insert(sink->rel, heap_form_tuple(desc, own_values, own_nulls), sink->command,
-				TABLE_INSERT_SKIP_FSM | TABLE_INSERT_NO_LOGICAL, sink->bulk);
+				sink->options, sink->bulk);
 	sink->row_count++;
 }
 

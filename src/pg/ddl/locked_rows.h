@@ -47,6 +47,7 @@ typedef struct RowSink
 	AttrMap *sources; /* for each of its columns, the one with the same name in a given row */
 	BulkInsertState bulk;
 	CommandId command;
+	int options; /* TABLE_INSERT_* */
 	int64 row_count;
 } RowSink;
 

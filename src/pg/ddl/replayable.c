@@ -259,6 +259,15 @@ static Node *argument_defaults(const FuncExpr *call)
 	return defaults;
 }
 
+/* No dependency keeps a trigger from changing such a type during a rewrite (event_triggers.c). */
+static bool builds_row(Node *node)
+{
+	Oid element = get_base_element_type(exprType(node));
+
+	return !IsA(node, Var) && !IsA(node, CoerceToDomainValue) &&
+		   OidIsValid(get_typ_typrelid(OidIsValid(element) ? element : exprType(node)));
+}
+
 static bool find_unreplayable(Node *node, void *context)
 {
 	const FuncExpr *call = (const FuncExpr *) node;
@@ -268,7 +277,7 @@ static bool find_unreplayable(Node *node, void *context)
 	if (IsA(node, List))
 		return expression_tree_walker(node, find_unreplayable, context);
 	/* The value of a type such as regclass is an OID of this node. */
-	if (!is_replayable_node(node) || value_holds_oid_aliases(exprType(node)))
+	if (!is_replayable_node(node) || builds_row(node) || value_holds_oid_aliases(exprType(node)))
 		return true;
 	if (IsA(node, FuncExpr) && find_unreplayable(argument_defaults(call), context))
 		return true;

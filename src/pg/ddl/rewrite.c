@@ -582,8 +582,9 @@ ddl_rewrite_look(DdlCommand *c)
 			if (!OidIsValid(relid) || !object_ownercheck(RelationRelationId, relid, GetUserId()))
 				return;
 			s.rel = relation_open(relid, AccessExclusiveLock);
-			s.tables = tables_of(c, relid);
+			c->changed_tables = s.tables = tables_of(c, relid);
 		}
+		c->changed_columns = lappend(c->changed_columns, cmd->subtype == AT_AddColumn ? ((ColumnDef *) cmd->def)->colname : cmd->name);
 		converts |= cmd->subtype == AT_AlterColumnType;
 		if (cmd->subtype == AT_AlterColumnType)
 			survey_conversion(&s, cmd->name, (ColumnDef *) cmd->def);

@@ -10,6 +10,7 @@
  */
 #include "row_access.h"
 
+#include "event_triggers.h"
 #include "gather.h"
 #include "index_digest.h"
 #include "trust_keys.h"
@@ -125,6 +126,8 @@ void row_access_executor_start(QueryDesc *query, const ExecutorCall *call)
 	if (unlikely(apply_active))
 		index_digest_note_query(query->plannedstmt);
 	WITH_REAL_ROWS(executor_next(query, call));
+	gather_check_query(query);
+	event_triggers_check_query(query);
 }
 
 void row_access_executor_run(QueryDesc *query, const ExecutorCall *call)

@@ -1,0 +1,143 @@
+/*
+ * rewrite_reads.c: refuses the queries that would see a table half converted (rewrite_reads.h).
+ *
+ * On one server, the functions of a rewrite find the table's old rows. Shards are instead rewritten
+ * one by one, and a branch runs the whole command before it serves a query (branches.c).
+ *
+ * Invariant: a query returns the old rows or fails. It may use a converted shard if its snapshot
+ * shows the new rows, and it reads only columns that keep their values.
+ */
+#include "rewrite_reads.h"
+
+#include "gather.h"
+
+#include "placement.h"
+#include "shard_tree.h"
+#include "state/replica/replicas.h"
+#include "util/hash_table.h"
+
+#include "access/sysattr.h"
+#include "access/xact.h"
+#include "catalog/pg_inherits.h"
+#include "utils/lsyscache.h"
+
+typedef struct OldFile
+{
+	Oid relid;
+	Oid file;
+} OldFile;
+
+struct RewriteReads
+{
+	List *columns; /* the names of those that get new values */
+	HTAB *files;   /* OldFile, for each table that has them */
+	CommandId first_command;
+};
+
+static Oid file_of(Oid relid)
+{
+	FormData_pg_class form;
+
+	return nodedb_pg_class(relid, &form) ? form.relfilenode : InvalidOid;
+}
+
+RewriteReads *rewrite_reads_begin(const DdlCommand *c)
+{
+	RewriteReads *reads;
+	const ListCell *cell;
+
+	if (c->changed_columns == NIL)
+		return NULL;
+	reads = palloc(sizeof(RewriteReads));
+	reads->columns = c->changed_columns;
+	reads->first_command = GetCurrentCommandId(false);
+	reads->files = hash_table_create("nodedb files before a rewrite", 16, sizeof(Oid),
+									 sizeof(OldFile), CurrentMemoryContext);
+	foreach (cell, c->changed_tables)
+		((OldFile *) hash_search(reads->files, &lfirst_oid(cell), HASH_ENTER, NULL))->file =
+			file_of(lfirst_oid(cell));
+	return reads;
+}
+
+static const OldFile *find_table(const RewriteReads *reads, Oid relid)
+{
+	return hash_search(reads->files, &relid, HASH_FIND, NULL);
+}
+
+static bool is_rewritten(const RewriteReads *reads, Oid relid)
+{
+	const OldFile *old = find_table(reads, relid);
+
+	return old != NULL && old->file != file_of(relid);
+}
+
+static bool is_ahead_of_other_shards(const RewriteReads *reads, Oid relid)
+{
+	List *shards;
+	ListCell *cell;
+
+	if (!is_rewritten(reads, relid) || !shard_tree_is_shard(relid))
+		return false;
+	shards = find_inheritance_children(shard_tree_parent(relid), NoLock);
+	foreach (cell, shards)
+		if (!is_rewritten(reads, lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
+static bool is_converted_in_branch(const RewriteReads *reads, Oid relid)
+{
+	return find_table(reads, relid) != NULL && nodedb_relid_is_distributed(relid) &&
+		   replicas_group_is_remote(placement_group(relid)) && !gather_has_table(relid);
+}
+
+static bool selects_column(const pg_wanted_rights *table, AttrNumber column)
+{
+	return bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols);
+}
+
+static bool reads_changed_column(const RewriteReads *reads, const PlannedStmt *plan)
+{
+	ListCell *cell;
+	ListCell *name;
+
+	foreach (cell, pg_plan_rights(plan))
+	{
+		const pg_wanted_rights *table = lfirst(cell);
+
+		if (find_table(reads, table->relid) == NULL)
+			continue;
+		foreach (name, reads->columns)
+			if (selects_column(table, InvalidAttrNumber) || /* the whole row */
+				selects_column(table, get_attnum(table->relid, lfirst(name))))
+				return true;
+	}
+	return false;
+}
+
+pg_noreturn static void refuse_read(Oid relid, const char *detail)
+{
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("cannot read table \"%s\" from within the command that rewrites it",
+						   shard_tree_application_name(relid)),
+					errdetail("%s", detail),
+					errhint("Read a copy of the table, or change the values with UPDATE.")));
+}
+
+void rewrite_reads_check(const RewriteReads *reads, const QueryDesc *query, bool in_rewrite_trigger)
+{
+	bool needs_old_values = reads_changed_column(reads, query->plannedstmt);
+	bool needs_old_files = needs_old_values || query->snapshot->curcid <= reads->first_command;
+	ListCell *cell;
+
+	foreach (cell, query->plannedstmt->rtable)
+	{
+		Oid relid = lfirst_node(RangeTblEntry, cell)->relid;
+		bool is_pruned = query->estate->es_relations[foreach_current_index(cell)] == NULL;
+
+		if (needs_old_files && !is_pruned && is_ahead_of_other_shards(reads, relid))
+			refuse_read(relid, "Some of its shards no longer have their old rows.");
+		if (needs_old_values && in_rewrite_trigger && is_converted_in_branch(reads, relid))
+			refuse_read(relid, "Its rows are on another node, which has already converted them.");
+	}
+}
