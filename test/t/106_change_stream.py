@@ -99,6 +99,21 @@ def tables_that_are_rewritten_or_spread_do_not_come_again(c):
         c.execute(i, "SELECT pg_drop_replication_slot('seen')")
 
 
+@test
+def published_shards_are_not_dropped(c):
+    c.execute(1, "CREATE TABLE x (id int); SELECT nodedb.create_distributed_table('x', 'id', 2);"
+                 " CREATE PUBLICATION x FOR TABLE x_0, x_1")
+    undistribute = "SELECT nodedb.undistribute_table('x')"
+    for call in "SELECT nodedb.change_shard_count('x', 4)", undistribute:
+        fails("2BP01", c.execute, 2, call)
+    c.execute(1, "ALTER PUBLICATION x SET TABLE x")
+    fails("2BP01", c.execute, 2, undistribute)
+    c.execute(1, "ALTER PUBLICATION x SET (publish_via_partition_root)")
+    c.execute(2, undistribute)
+    equal(c.execute(3, "SELECT tablename FROM pg_publication_tables WHERE pubname = 'x'"), [("x",)])
+    c.execute(1, "DROP PUBLICATION x; DROP TABLE x")
+
+
 def ids(subscriber, table):
     return subscriber.value("SELECT string_agg(id::text, ' ' ORDER BY id) FROM " + table)
 

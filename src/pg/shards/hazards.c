@@ -6,6 +6,8 @@
 #include "session/session.h"
 #include "shard_tree.h"
 
+#include "access/xlog.h"
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
@@ -18,7 +20,7 @@ typedef struct TriggerCheck
 	int level;
 } TriggerCheck;
 
-void shard_hazards_report_publications(Oid relid, int level)
+static List *find_publications(Oid relid)
 {
 	List *all = GetAllTablesPublications();
 	ListCell *cell;
@@ -28,6 +30,45 @@ void shard_hazards_report_publications(Oid relid, int level)
 			all = list_concat_unique_oid(
 				all, list_concat(GetRelationPublications(table),
 								 GetSchemaPublications(get_rel_namespace(table))));
+	return all;
+}
+
+static void refuse_published_shards(Oid relid, const Publication *publication)
+{
+	ereport(ERROR, (errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+					errmsg("cannot drop the shards of table \"%s\" because they are published",
+						   get_rel_name(relid)),
+					errdetail("The subscribers of publication \"%s\" would miss all later changes.",
+							  publication->name),
+					errhint("While nothing writes to the table, publish the table itself with "
+							"publish_via_partition_root, and refresh the subscriptions with "
+							"copy_data = false.")));
+}
+
+/* A subscriber reports no error for a table that it has but has not subscribed to. */
+void shard_hazards_protect_subscribers(const Sharding *wanted)
+{
+	List *shards = XLogLogicalInfoActive() ? find_inheritance_children(wanted->relid, NoLock) : NIL;
+	List *publications = shards != NIL ? find_publications(wanted->relid) : NIL;
+	ListCell *cell;
+
+	foreach (cell, shards)
+	{
+		List *own = list_difference_oid(GetRelationPublications(lfirst_oid(cell)), publications);
+
+		if (own != NIL)
+			refuse_published_shards(wanted->relid, GetPublication(linitial_oid(own)));
+	}
+	foreach (cell, publications)
+		if (wanted->column == NULL && !GetPublication(lfirst_oid(cell))->pubviaroot)
+			refuse_published_shards(wanted->relid, GetPublication(lfirst_oid(cell)));
+}
+
+void shard_hazards_report_publications(Oid relid, int level)
+{
+	List *all = find_publications(relid);
+	ListCell *cell;
+
 	foreach (cell, all)
 	{
 		const Publication *publication = GetPublication(lfirst_oid(cell));

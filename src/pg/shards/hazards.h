@@ -10,5 +10,7 @@
 
 extern void shard_hazards_report(const Sharding *wanted, int level);
 extern void shard_hazards_report_publications(Oid relid, int level);
+/* Refuse to replace shards if that would silently end the changes that a subscriber gets. */
+extern void shard_hazards_protect_subscribers(const Sharding *wanted);
 
 #endif

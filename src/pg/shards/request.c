@@ -10,6 +10,7 @@
  *    out everything else, or to merge all its shards.
  */
 #include "catalog_view.h"
+#include "hazards.h"
 #include "layout.h"
 #include "online.h"
 #include "partitioned.h"
@@ -220,6 +221,7 @@ static bool plan_steps(void *arg)
 
 		if (!has_effect(step))
 			continue;
+		shard_hazards_protect_subscribers(wanted);
 		plan->steps = lappend(plan->steps, step);
 		if (!request->can_queue)
 			continue;
