@@ -2,8 +2,7 @@
 """With scope "database", objects that are older than the cluster never stop a node. A replicated
 command may use them only if every node has them."""
 import harness
-from harness import (Cluster, equal, fails, long_test, main, needs, poll, same_everywhere, setup,
-                     test)
+from harness import Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
 
 ON_ALL = "CREATE EXTENSION citext; CREATE TYPE size AS ENUM ('s', 'm')"
 ON_FIRST = """
@@ -33,14 +32,12 @@ harness.Cluster = UsedServers
 setup(nodes=3, scope="database")  # scope "server" would adopt the objects
 
 
-@test
 def init_cluster_says_what_stays_local(c):
     equal("WARNING:  the existing objects of this database are not replicated" in c.said, True)
     equal("table public.invoice" in c.said and "scope => 'server'" in c.said, True, c.said)
     equal("large object 77" in c.said, True, c.said)
 
 
-@test
 def objects_of_all_nodes_can_be_used(c):
     c.execute(2, "CREATE TABLE shirt (name citext PRIMARY KEY, s size)")
     c.execute(3, "ALTER TYPE size ADD VALUE 'l'; ALTER TYPE size RENAME TO fit")
@@ -48,8 +45,6 @@ def objects_of_all_nodes_can_be_used(c):
     same_everywhere(c, "shirt")
 
 
-@needs(objects_of_all_nodes_can_be_used)
-@test
 def objects_of_one_node_are_refused(c):
     c.execute(1, "CREATE TABLE new (id int); INSERT INTO new VALUES (1)")
     for command in ("CREATE TABLE bad AS TABLE invoice", "CREATE TABLE bad (s state[])",
@@ -81,7 +76,6 @@ def objects_of_one_node_are_refused(c):
     equal(c.value(1, "SELECT count(*) FROM unpaid"), "1")
 
 
-@test
 def the_remedies_work(c):
     c.execute(1, "CREATE EXTENSION IF NOT EXISTS hstore; CREATE SCHEMA IF NOT EXISTS old;"
                  " CREATE OR REPLACE VIEW answer AS SELECT 42 AS n;"
@@ -97,6 +91,15 @@ def the_remedies_work(c):
     c.execute(1, "SECURITY LABEL FOR nodedb ON TYPE state IS 'local';"
                  " ALTER TYPE state ADD VALUE 'late'")
     same_everywhere(c, "old.fine")
+
+
+@test
+def older_objects_are_reported_refused_and_repaired(c):
+    """These are steps of one test, because the nodes' catalogs agree only after the last."""
+    init_cluster_says_what_stays_local(c)
+    objects_of_all_nodes_can_be_used(c)
+    objects_of_one_node_are_refused(c)
+    the_remedies_work(c)
 
 
 @long_test

@@ -8,7 +8,7 @@ import os
 import re
 import threading
 
-from harness import Error, equal, fails, long_test, main, poll, same_everywhere, setup, test
+from harness import Error, equal, fails, long_test, main, needs, poll, same_everywhere, setup, test
 from damage import behind_its_back, wait_repaired
 from postgres import MAJOR
 from scenario import (SECONDS, SKIP_LOCKS, Session, local, make, metric, rebuild_from_copy,
@@ -340,6 +340,7 @@ def a_row_can_be_deleted_although_a_function_fails(c):
     make(c, "DROP TABLE d")
 
 
+@needs(origin_sends_the_values_of_expressions)
 @test
 @cleans_up
 def a_rebuild_uses_the_settings_of_the_build(c):
@@ -441,6 +442,7 @@ def a_rebuild_on_one_node_is_reported_until_all_nodes_compare(c):
     equal(unverified(c, "k_"), [[], [], []])
 
 
+@needs(a_rebuild_on_one_node_is_reported_until_all_nodes_compare)
 @test
 def a_write_during_a_concurrent_build_is_reported(c):
     with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder:
@@ -603,6 +605,7 @@ def a_function_that_never_returns_in_another_session_stops_nothing(c):
     make(c, "DROP TABLE loop", "DROP FUNCTION days")
 
 
+@needs(a_rebuild_on_one_node_is_reported_until_all_nodes_compare)
 @test
 def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     make(c, "CREATE TABLE h (id int PRIMARY KEY, v text, filler text)",
@@ -694,6 +697,7 @@ def a_repair_and_online_sharding_use_the_search_path_of_the_build(c):
     make(c, "DROP TABLE pathed")
 
 
+@needs(a_rebuild_on_one_node_is_reported_until_all_nodes_compare)
 @test
 def offline_sharding_compares_the_keys(c):
     shard = "SELECT nodedb.create_distributed_table('k', 'id', shards => 2)"

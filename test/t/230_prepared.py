@@ -8,7 +8,7 @@ import contextlib
 import os
 import signal
 
-from harness import Cluster, equal, fails, long_test, main, poll, setup, skip, test
+from harness import Cluster, equal, fails, fixture, long_test, main, needs, poll, setup, skip, test
 import replicas
 from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 from unprepared import unprepared
@@ -24,6 +24,7 @@ IN_CHUNKS = 10000  # so many rows do not fit into the question
 BUILD = "CREATE INDEX %s ON item (step(id))"
 
 
+@fixture
 def create_objects(c):
     make(c, STEP % "NULL" + "; CREATE TABLE item (id int PRIMARY KEY, n int);"
          " INSERT INTO item SELECT generate_series(1, 3)")
@@ -92,7 +93,6 @@ def a_string_is_not_read_differently_on_other_nodes(c):
 
 @test
 def an_error_on_one_node_reaches_the_client(c):
-    create_objects(c)
     refusal_rolls_back(c, 1, 3)
     refusal_rolls_back(c, 3, 1, IN_CHUNKS)
 
@@ -127,6 +127,7 @@ def a_different_definition_is_refused(c):
     c.execute(2, "DROP DOMAIN first.amount; DROP FUNCTION first.step, first.size, first.sort")
 
 
+@needs(a_different_definition_is_refused)
 @test
 def objects_of_every_catalog_are_found_by_name(c):
     c.execute(1, """CREATE SCHEMA kinds; SET search_path = kinds, public;

@@ -4,7 +4,7 @@ nothing, such as those from before the adoption and from earlier releases, are r
 import os
 import subprocess
 
-from harness import Cluster, equal, long_test, main, setup, test
+from harness import Cluster, equal, fixture, long_test, main, needs, setup, test
 from scenario import BIN, same_schema
 
 setup(nodes=2, initialize=False, tidy="the servers join in a test")
@@ -67,11 +67,15 @@ def plain_script(c, *options):
     return run("pg_restore", "-f", "-", *options, c.dir + "/before")
 
 
-@test
-def dump_from_before_the_adoption(c):
+@fixture
+def adopted_cluster(c):
     c.execute(1, "CREATE DATABASE shop")
     c.execute(1, "CREATE EXTENSION nodedb; " + ITEM, database="shop")
     dump_and_create_cluster(c)
+
+
+@test
+def dump_from_before_the_adoption(c):
     for options in ((), ("-j2",), ("--single-transaction",), ("-t", "item")):
         run("pg_restore", "--clean", "--if-exists", *options, "-d", c.dsn(1), c.dir + "/before")
         item_is_replicated(c)
@@ -120,6 +124,7 @@ def dump_of_a_cluster_keeps_its_local_objects(c):
     equal([c.value(i, contents, database="copy") for i in c], ["0", "2"])
 
 
+@needs(dump_of_a_cluster_keeps_its_local_objects)
 @test
 def label_never_drops_an_existing_table(c):
     c.execute(1, "CREATE TABLE parts (a int) PARTITION BY LIST (a);"
@@ -143,6 +148,7 @@ def declaration_ends_with_its_dump(c):
     item_is_replicated(c)
 
 
+@needs(dump_of_a_cluster_keeps_its_local_objects)
 @test
 def dump_of_an_earlier_release_is_restored_whole(c):
     """Such a dump differs only in that it lacks the declaration."""

@@ -8,7 +8,7 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import Cluster, equal, fails, long_test, main, poll, setup, test
+from harness import Cluster, equal, fails, long_test, main, needs, poll, setup, test
 import cli
 import manual
 import pq
@@ -267,6 +267,7 @@ def rules_must_fit_the_callers_user_and_password(c: Cluster) -> None:
         session.execute(share, "local all dba peer map=admins\n" + old)
 
 
+@needs(joining_nodes_take_the_first_servers_settings)
 @test
 def a_node_that_was_down_takes_what_it_can_use(c: Cluster) -> None:
     c.servers[3].configure("nodedb.local_settings = 'superuser_reserved_connections'\n"
