@@ -143,6 +143,23 @@ def without_waiting_for_reads(c):
 
 
 @test
+def rows_that_cannot_be_sent_prevent_the_commit(c):
+	clean(c)
+	with c.connect(1) as session:
+		session.execute("SET client_encoding = LATIN1")
+		for returned in ("chr(8364)", '1 AS U&"\\20AC"'):
+			fails("22P05", session.execute, "UPDATE item SET n = 1 WHERE id = 21 RETURNING " + returned)
+	equal(c.value(2, "SELECT n FROM item WHERE id = 21"), "0")
+
+
+@test
+def no_attempt_reads_the_sequence_values_of_the_one_before(c):
+	for value, outcome in (("lastval()", "40001"), ("currval('logged_id_seq')", "40001"), ("currval('counted')", "ok"), ("nextval('counted') + lastval()", "ok")):
+		with Session(c, 1, "SELECT nextval('logged_id_seq'), nextval('counted')", *settings()) as session:
+			equal(lose(c, session, simple("UPDATE noisy SET n = %s WHERE id = 21" % value), ["UPDATE noisy SET n = 10 WHERE id = 21"]), outcome, value)
+
+
+@test
 def the_error_is_that_of_the_last_attempt(c):
 	with Session(c, 1, *settings()) as session:
 		equal(lose(c, session, simple("INSERT INTO item VALUES (501, 'twice')"), ["INSERT INTO item VALUES (502, 'twice')"]), "23505")

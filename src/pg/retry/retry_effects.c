@@ -16,6 +16,8 @@
  */
 #include "retry.h"
 
+#include "util/sequence_use.h"
+
 #include "access/htup_details.h"
 #include "access/transam.h"
 #include "catalog/pg_class.h"
@@ -55,6 +57,7 @@ retry_watch_begin(void)
 	functions.n = relations.n = 0;
 	functions.overflow = relations.overflow = false;
 	utility = NULL;
+	sequence_use_reset();
 	retry_watching = true;
 }
 
@@ -206,6 +209,8 @@ retry_watch_verdict(void)
 
 	if (utility != NULL)
 		return utility;
+	if (sequence_use_has_replaced_input())
+		return "currval() or lastval() and then nextval()";
 	if (functions.overflow || relations.overflow)
 		return "too many functions or tables to check";
 	for (int i = 0; i < functions.n; i++)

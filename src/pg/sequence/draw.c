@@ -12,6 +12,7 @@
 #include "shmem.h"
 #include "state/member/damage.h"
 #include "util/function_calls.h"
+#include "util/sequence_use.h"
 
 #include "commands/sequence.h"
 #include "fmgr.h"
@@ -142,6 +143,7 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 
 	if (!identity)
 		function_check_original(fcinfo, F_NEXTVAL);
+	sequence_use_note_nextval(sequence);
 	while ((info = replicated_after_changes(sequence)) != NULL)
 	{
 		if (!identity)
@@ -171,6 +173,7 @@ nodedb_currval(PG_FUNCTION_ARGS)
 	SequenceInfo *info = sequences_active() ? replicated(PG_GETARG_OID(0)) : info_get(PG_GETARG_OID(0));
 
 	function_check_original(fcinfo, F_CURRVAL);
+	sequence_use_note_currval(PG_GETARG_OID(0));
 	if (info == NULL || !info->drawn)
 	{
 		direct_before_read(PG_GETARG_OID(0));
@@ -186,6 +189,7 @@ nodedb_lastval(PG_FUNCTION_ARGS)
 	SequenceInfo *info = OidIsValid(last_drawn) ? info_get(last_drawn) : NULL;
 
 	function_check_original(fcinfo, F_LASTVAL);
+	sequence_use_note_currval(InvalidOid);
 	if (!OidIsValid(last_drawn))
 		PG_RETURN_DATUM(direct_lastval(last_drawn_locally));
 	if (info == NULL)
