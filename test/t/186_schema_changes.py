@@ -71,7 +71,11 @@ def a_conversion_reads_the_old_rows_of_its_own_table_or_fails(c):
             AS 'SELECT boss FROM staff WHERE badge = $1'
         SELECT nodedb.place_table('staff', 2)
         {convert % "id_of"}
-        {convert % "boss_of"}""")
+        {convert % "boss_of"}
+        23514 ALTER TABLE staff ALTER boss TYPE bigint, ADD CHECK (id_of(id) IS NULL)
+        CREATE FUNCTION badge_of(int) RETURNS int STABLE LANGUAGE sql\
+            AS 'SELECT badge FROM staff WHERE id = $1'
+        """)
     same_rows(c, "staff")
     fails("0A000", c.execute, 1,
           "DECLARE old CURSOR FOR SELECT id_of(g) FROM generate_series(1, 2) g;"
@@ -82,11 +86,16 @@ def a_conversion_reads_the_old_rows_of_its_own_table_or_fails(c):
             AS 'BEGIN CREATE TABLE saved AS TABLE staff; END';
         CREATE EVENT TRIGGER save ON table_rewrite EXECUTE FUNCTION save();""" + convert % "-")
     make(c, "SELECT nodedb.create_distributed_table('staff', 'id', 3)")
-    for function in "id_of", "boss_of":
-        fails("0A000", c.execute, 1, convert % function)
+    for function in "id_of", "boss_of", "badge_of":
+        for node in c:
+            fails("0A000", c.execute, node, convert % function)
+    compare(c, """
+        CREATE FUNCTION is_free() RETURNS bool LANGUAGE plpgsql\
+            AS 'BEGIN RETURN NOT EXISTS (SELECT FROM staff WHERE NOT free); END'
+        ALTER TABLE staff ADD free bool DEFAULT is_free()""")
     compare(c, "ALTER FUNCTION id_of VOLATILE\n" + convert % "id_of")
     same_rows(c, "staff")
-    compare(c, "DROP TABLE staff; DROP FUNCTION id_of, boss_of")
+    compare(c, "DROP TABLE staff; DROP FUNCTION id_of, boss_of, badge_of, is_free")
 
 
 @test

@@ -584,7 +584,8 @@ ddl_rewrite_look(DdlCommand *c)
 			s.rel = relation_open(relid, AccessExclusiveLock);
 			c->changed_tables = s.tables = tables_of(c, relid);
 		}
-		c->changed_columns = lappend(c->changed_columns, cmd->subtype == AT_AddColumn ? ((ColumnDef *) cmd->def)->colname : cmd->name);
+		if (cmd->subtype != AT_AddColumn)
+			c->changed_columns = lappend(c->changed_columns, cmd->name);
 		converts |= cmd->subtype == AT_AlterColumnType;
 		if (cmd->subtype == AT_AlterColumnType)
 			survey_conversion(&s, cmd->name, (ColumnDef *) cmd->def);

@@ -5,7 +5,8 @@
  * one by one, and a branch runs the whole command before it serves a query (branches.c).
  *
  * Invariant: a query returns the old rows or fails. It may use a converted shard if its snapshot
- * shows the new rows, and it reads only columns that keep their values.
+ * shows the new rows, and it reads only columns that keep their values. A new column is the
+ * exception: its default may look for a free value, and then finds those of earlier shards.
  */
 #include "rewrite_reads.h"
 
@@ -31,7 +32,6 @@ struct RewriteReads
 {
 	List *columns; /* the names of those that get new values */
 	HTAB *files;   /* OldFile, for each table that has them */
-	CommandId first_command;
 };
 
 static Oid file_of(Oid relid)
@@ -46,11 +46,10 @@ RewriteReads *rewrite_reads_begin(const DdlCommand *c)
 	RewriteReads *reads;
 	const ListCell *cell;
 
-	if (c->changed_columns == NIL)
+	if (c->changed_tables == NIL)
 		return NULL;
 	reads = palloc(sizeof(RewriteReads));
 	reads->columns = c->changed_columns;
-	reads->first_command = GetCurrentCommandId(false);
 	reads->files = hash_table_create("nodedb files before a rewrite", 16, sizeof(Oid),
 									 sizeof(OldFile), CurrentMemoryContext);
 	foreach (cell, c->changed_tables)
@@ -117,17 +116,19 @@ static bool reads_changed_column(const RewriteReads *reads, const PlannedStmt *p
 
 pg_noreturn static void refuse_read(Oid relid, const char *detail)
 {
-	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					errmsg("cannot read table \"%s\" from within the command that rewrites it",
-						   shard_tree_application_name(relid)),
-					errdetail("%s", detail),
-					errhint("Read a copy of the table, or change the values with UPDATE.")));
+	ereport(ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot read table \"%s\" from within the command that rewrites it",
+					shard_tree_application_name(relid)),
+			 errdetail("%s", detail),
+			 errhint("Read a copy of the table, or change the values with UPDATE. If a constraint "
+					 "reads the table, drop it first and add it again.")));
 }
 
 void rewrite_reads_check(const RewriteReads *reads, const QueryDesc *query, bool in_rewrite_trigger)
 {
 	bool needs_old_values = reads_changed_column(reads, query->plannedstmt);
-	bool needs_old_files = needs_old_values || query->snapshot->curcid <= reads->first_command;
+	bool needs_old_files = needs_old_values || query->snapshot->curcid < GetCurrentCommandId(false);
 	ListCell *cell;
 
 	foreach (cell, query->plannedstmt->rtable)

@@ -336,6 +336,11 @@ void validate_remote_rows(const DdlCommand *c, const List *relids)
 		if (((ObjectAddress *) lfirst(cell))->classId == ConstraintRelationId)
 			constraints =
 				list_append_unique_oid(constraints, ((ObjectAddress *) lfirst(cell))->objectId);
+	/* A STABLE function would find a table empty that the branches have rewritten. */
+	if (c->changed_tables != NIL)
+		PushActiveSnapshot(GetTransactionSnapshot());
 	foreach (cell, constraints)
 		validate_constraint(lfirst_oid(cell), relids);
+	if (c->changed_tables != NIL)
+		PopActiveSnapshot();
 }

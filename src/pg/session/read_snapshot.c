@@ -40,6 +40,7 @@ exchange_statement(QueryDesc *query, Snapshot source)
 	Snapshot	s = query->snapshot;
 	Portal		p = ActivePortal;
 	bool		of_portal = p != NULL && p->portalSnapshot == s && s->active_count == 1;
+	CommandId	command = s->curcid;	/* a STABLE function of a utility command must not see that command's changes */
 
 	UnregisterSnapshot(s);
 	PopActiveSnapshot();
@@ -50,6 +51,7 @@ exchange_statement(QueryDesc *query, Snapshot source)
 	}
 	else
 		PushActiveSnapshot(source != NULL ? source : GetTransactionSnapshot());
+	GetActiveSnapshot()->curcid = command;
 	query->snapshot = RegisterSnapshot(GetActiveSnapshot());
 }
 
