@@ -149,6 +149,7 @@ def lone_select_lets_go_of_a_schema_change(c):
 	judged(c, "changing")
 
 
+@needs(others_commit_while_it_is_replayed)
 @test
 def keys_references_and_deletions(c):
 	"""Rows without a key, row locks of a foreign key, deletions, large values that do not change; an idempotency key that a second session uses meanwhile."""
