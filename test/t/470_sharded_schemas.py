@@ -18,6 +18,7 @@ from harness import (Cluster, Error, equal, fails, fixture, long_test, main, pol
 from scenario import same_schema
 from cluster import BIN
 from manual import ROOT
+from postgres import MAJOR
 import replicas
 import untidy
 
@@ -930,6 +931,66 @@ def triggers_see_the_table_and_no_false_events(c):
         p.run(fill("log", 1), "UPDATE jan SET t = 4 - t", "UPDATE jan SET t = 1 WHERE t = 3",
               "UPDATE feb SET t = 3 WHERE t = 1", "DELETE FROM jan", "TABLE log", "TABLE audit")
         fails("0A000", p.sharded.execute, move)
+
+
+LINES = """
+    CREATE TABLE line (t int, gone int, id int PRIMARY KEY,
+                       total int GENERATED ALWAYS AS (id * 10) STORED);
+    ALTER TABLE line DROP gone; CREATE TABLE log (n serial, note text)"""
+COPY_LINES = "COPY line (t, id) FROM PROGRAM 'echo 1,1; echo 3,2; echo 1,3' CSV"
+
+
+def add_line_trigger(p, when, body):
+    p.run(f"CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {body}; RETURN NEW;"
+          f" END$$; CREATE TRIGGER fire {when} EXECUTE FUNCTION fire()")
+
+
+@test
+def a_transition_table_has_the_generated_values(c):
+    with schema(c, "totals", LINES) as p:
+        p.shard("line")
+        add_line_trigger(p, "AFTER INSERT ON line REFERENCING NEW TABLE added",
+                         "INSERT INTO log (note) SELECT sum(total) FROM added")
+        p.run(COPY_LINES, "INSERT INTO line VALUES (1, 4), (3, 5)",
+              "WITH i AS (INSERT INTO line VALUES (1, 6), (3, 7) ON CONFLICT DO NOTHING) SELECT 1",
+              "MERGE INTO line USING (SELECT) s ON false"
+              " WHEN NOT MATCHED THEN INSERT VALUES (3, 8)", "TABLE log")
+
+
+@test
+def copy_fires_row_triggers_in_the_order_of_its_input(c):
+    with schema(c, "copy_order", LINES) as p:
+        p.shard("line")
+        add_line_trigger(p, "AFTER INSERT ON line FOR EACH ROW",
+                         "INSERT INTO log (note) VALUES (NEW.id)")
+        p.run(COPY_LINES, "DELETE FROM line", COPY_LINES + " WHERE id > 1", "TABLE log")
+
+
+@test
+def the_rows_of_a_trigger_have_the_type_of_the_table(c):
+    for name, tables in ("mapped", LINES), ("unmapped", re.sub(r"gone int,|ALTER.*?;", "", LINES)):
+        with schema(c, name, tables) as p:
+            p.shard("line")
+            add_line_trigger(p, "BEFORE INSERT OR UPDATE ON line FOR EACH ROW",
+                             "INSERT INTO log (note) VALUES (concat(pg_typeof(NEW), OLD, NEW));"
+                             " IF NEW.id % 2 = 1 THEN NEW.id = NEW.id + 10; END IF")
+            p.run(COPY_LINES, "ALTER TABLE line ADD late text DEFAULT 'x'",
+                  "UPDATE line SET id = id + 2 WHERE id <> 11",
+                  "SELECT note FROM log", "TABLE line")
+
+
+@test
+def a_function_cannot_use_a_plan_or_snapshot_from_before_sharding(c):
+    with schema(c, "outdated", LINES + """; INSERT INTO line VALUES (1, 1);
+            CREATE FUNCTION lines() RETURNS bigint STABLE LANGUAGE sql
+                AS 'SELECT count(*) FROM line'""") as p:
+        for call in "create_distributed_table('line', 't', 2)", "undistribute_table('line')":
+            fails("0A000", p.sharded.execute, f"SELECT nodedb.{call}, lines()")
+            if MAJOR < 18:  # later versions plan such a function again
+                fails("0A000", p.sharded.execute,
+                      "DO $$DECLARE n int; BEGIN FOR i IN 1..2 LOOP n = lines();"
+                      f" IF i = 1 THEN PERFORM nodedb.{call}; END IF; END LOOP; END$$")
+            equal(p.sharded.value(f"SELECT nodedb.{call}; SELECT lines()"), "1")
 
 
 @test

@@ -55,6 +55,8 @@ extern bool shard_statements_ignore_only(PlannerInfo *root, Oid relid, RelOptInf
 extern CallFilter shard_triggers_want_call;
 extern CallWrapper shard_triggers_wrap_call;
 extern void shard_triggers_guard_moves(PlanState *state);
+/* Make COPY FROM fire AFTER triggers in the order of its input, and not shard by shard. */
+extern void shard_triggers_keep_copy_order(UtilityCall *call);
 
 /* ---- privileges.c ---- */
 

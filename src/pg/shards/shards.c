@@ -763,6 +763,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 		hidden_keys_after_sharding(p.relid);
 	}
 	gather_drop_remote_rows(p.relid);
+	resharded_note_done(p.relid);
 	if (estimates != NULL)
 		estimates_restore(estimates, &p);
 	rights_back(&caller);

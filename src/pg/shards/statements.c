@@ -10,6 +10,7 @@
 #include "own_access.h"
 #include "ddl/restore_local.h"
 #include "shard_tree.h"
+#include "capture/transition_rows.h"
 #include "util/catalog_scan.h"
 #include "util/hash_partitions.h"
 #include "util/process_mode.h"
@@ -131,7 +132,10 @@ static TupleTableSlot *make_heap_slot(EState *estate, const ResultRelInfo *table
 							  &TTSOpsBufferHeapTuple);
 }
 
-/* A partitioned table gets virtual slots, which lose the header of the tuple that heap stores. */
+/*
+ * A partitioned table gets virtual slots, which lose the header of the tuple that heap stores. With
+ * another kind of slot than its input, an INSERT also copies each row.
+ */
 static void use_heap_slots(PlanState *state)
 {
 	const ModifyTable *plan = (ModifyTable *) state->plan;
@@ -142,10 +146,12 @@ static void use_heap_slots(PlanState *state)
 		return;
 	table = ((ModifyTableState *) state)->resultRelInfo;
 	if (table->ri_RelationDesc->rd_rel->relkind != RELKIND_PARTITIONED_TABLE ||
-		!reads_tuple_header((Node *) plan->returningLists, NULL) ||
 		list_length(outerPlan(plan)->targetlist) !=
-			RelationGetNumberOfAttributes(table->ri_RelationDesc) ||
-		!shard_tree_is_sharded(RelationGetRelid(table->ri_RelationDesc)))
+			RelationGetNumberOfAttributes(table->ri_RelationDesc))
+		return;
+	if (!transition_rows_are_affected(state) &&
+		!(reads_tuple_header((Node *) plan->returningLists, NULL) &&
+		  shard_tree_is_sharded(RelationGetRelid(table->ri_RelationDesc))))
 		return;
 	caller = MemoryContextSwitchTo(state->state->es_query_cxt);
 	table->ri_newTupleSlot = make_heap_slot(state->state, table);
@@ -160,18 +166,21 @@ static void use_heap_slots(PlanState *state)
 	MemoryContextSwitchTo(caller);
 }
 
+static void adapt_modification(PlanState *state)
+{
+	use_heap_slots(state);
+	shard_triggers_guard_moves(state);
+	transition_rows_watch(state);
+}
+
 void shard_statements_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	ListCell *cell;
 
 	executor_next(query, call);
-	use_heap_slots(query->planstate);
-	shard_triggers_guard_moves(query->planstate);
+	adapt_modification(query->planstate);
 	foreach (cell, query->estate->es_auxmodifytables)
-	{
-		use_heap_slots(lfirst(cell));
-		shard_triggers_guard_moves(lfirst(cell));
-	}
+		adapt_modification(lfirst(cell));
 }
 
 /* ---- COPY TO ---- */
@@ -382,7 +391,10 @@ void shard_statements_utility(UtilityCall *call)
 		copy->attlist = NIL;
 	}
 	if (IsA(copy, CopyStmt) && copy->is_from)
+	{
 		shard_constraints_require_complete(RangeVarGetRelid(copy->relation, NoLock, true));
+		shard_triggers_keep_copy_order(call);
+	}
 	if (IsA(stmt, LockStmt))
 	{
 		utility_next(call);

@@ -2,9 +2,10 @@
  * triggers.c: keeps a table's row triggers from doing something else once it is sharded.
  *
  * Invariants, unless nodedb.shard_triggers is on:
- * 1. A trigger in a procedural language gets the name and OID of the table, not those of the shard.
+ * 1. A trigger in a procedural language gets the table's name, OID and row type, not the shard's.
  * 2. PostgreSQL moves a row by deleting and inserting it, and fires the triggers of those events
  *    instead of AFTER UPDATE. Between shards that is corrected, or else the move is refused.
+ * 3. COPY fires AFTER triggers in the order of its input.
  */
 #include "as_table.h"
 
@@ -13,7 +14,9 @@
 #include "shard_tree.h"
 #include "state/replica/fetched_rows.h"
 
+#include "access/table.h"
 #include "access/tableam.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_trigger.h"
@@ -21,11 +24,13 @@
 #include "commands/trigger.h"
 #include "executor/execPartition.h"
 #include "executor/executor.h"
+#include "nodes/makefuncs.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/partcache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
+#include "utils/typcache.h"
 
 /* ---- what a trigger sees ---- */
 
@@ -59,6 +64,43 @@ static HeapTuple show_row(HeapTuple row, Oid shard, Oid table, HeapTuple shown)
 	return shown;
 }
 
+/* A shard lacks its table's dropped columns, and has its own values for columns added later. */
+static HeapTuple convert_row(HeapTuple row, TupleDesc from, TupleDesc to)
+{
+	Datum *values;
+	bool *nulls;
+	Datum *new_values;
+	bool *new_nulls;
+	HeapTuple converted;
+	AttrMap *sources;
+
+	if (row == NULL || from == to)
+		return row;
+	sources = pg_attrmap_by_name(from, to);
+	values = palloc((from->natts + 1) * sizeof(Datum));
+	nulls = palloc((from->natts + 1) * sizeof(bool));
+	new_values = palloc(to->natts * sizeof(Datum));
+	new_nulls = palloc(to->natts * sizeof(bool));
+	values[InvalidAttrNumber] = (Datum) 0;
+	nulls[InvalidAttrNumber] = true;
+	heap_deform_tuple(row, from, values + 1, nulls + 1);
+	for (int i = 0; i < to->natts; i++)
+	{
+		new_values[i] = values[sources->attnums[i]];
+		new_nulls[i] = nulls[sources->attnums[i]];
+	}
+	converted = heap_form_tuple(to, new_values, new_nulls);
+	converted->t_self = row->t_self;
+	converted->t_tableOid = row->t_tableOid;
+	/* A stored row has its transaction IDs where any other has its type, and flags tell which. */
+	if (HeapTupleHeaderGetTypeId(row->t_data) != from->tdtypeid)
+	{
+		converted->t_data->t_choice = row->t_data->t_choice;
+		converted->t_data->t_infomask &= ~HEAP_XACT_MASK;
+	}
+	return converted;
+}
+
 /* PostgreSQL recognizes an unchanged row by its address. */
 static Datum restore_row(Datum result, const TriggerData *shown, const TriggerData *real)
 {
@@ -73,7 +115,7 @@ static Datum restore_row(Datum result, const TriggerData *shown, const TriggerDa
 		return PointerGetDatum(real->tg_newtuple);
 	row->t_self = original->t_self;
 	row->t_tableOid = original->t_tableOid;
-	return result;
+	return PointerGetDatum(convert_row(row, shown->tg_relation->rd_att, real->tg_relation->rd_att));
 }
 
 /* Only a row that has changed shards fires a row trigger on the table itself (moved_triggers.h). */
@@ -112,19 +154,23 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 	shown = *real;
 	shown.tg_trigtuple = show_row(real->tg_trigtuple, shard, relid, &rows[0]);
 	shown.tg_newtuple = show_row(real->tg_newtuple, shard, relid, &rows[1]);
-	/* The rows have the shard's columns, which lack the table's dropped ones. */
 	table = *real->tg_relation;
-	form.relnatts = table.rd_rel->relnatts;
+	table.rd_att = lookup_rowtype_tupdesc(form.reltype, -1);
 	table.rd_id = relid;
 	table.rd_rel = &form;
 	if (real->tg_trigger->tgisclone && !nodedb_shard_triggers)
+	{
 		shown.tg_relation = &table;
-	PinTupleDesc(table.rd_att);
+		shown.tg_trigtuple =
+			convert_row(shown.tg_trigtuple, real->tg_relation->rd_att, table.rd_att);
+		shown.tg_newtuple = convert_row(shown.tg_newtuple, real->tg_relation->rd_att, table.rd_att);
+	}
 	call->fcinfo->context = (Node *) &shown;
 	result = function_calls_continue(call);
 	call->fcinfo->context = (Node *) real;
+	result = restore_row(result, &shown, real);
 	ReleaseTupleDesc(table.rd_att);
-	return restore_row(result, &shown, real);
+	return result;
 }
 
 /* ---- rows that move ---- */
@@ -298,4 +344,60 @@ void shard_triggers_guard_moves(PlanState *state)
 							 .result = result};
 		result->ri_PartitionCheckExpr = &guard->state;
 	}
+}
+
+/* ---- COPY FROM ---- */
+
+static bool has_own_trigger_after_insert(Oid relid)
+{
+	Relation rel = try_table_open(relid, AccessShareLock);
+	bool found = false;
+
+	if (rel == NULL)
+		return false;
+	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
+	{
+		const Trigger *trigger = &rel->trigdesc->triggers[i];
+
+		found |= !trigger->tgisinternal && is_enabled(trigger) &&
+				 TRIGGER_TYPE_MATCHES(trigger->tgtype, TRIGGER_TYPE_ROW, TRIGGER_TYPE_AFTER,
+									  TRIGGER_TYPE_INSERT);
+	}
+	table_close(rel, AccessShareLock);
+	return found;
+}
+
+static bool has_shards(Oid relid)
+{
+	List *leaves = shard_tree_leaves(relid);
+	ListCell *cell;
+
+	foreach (cell, leaves)
+		if (shard_tree_is_sharded(lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
+/* COPY collects the rows of each partition, unless its WHERE clause is volatile. */
+void shard_triggers_keep_copy_order(UtilityCall *call)
+{
+	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
+	Oid relid = RangeVarGetRelid(copy->relation, NoLock, true);
+	NullTest *always;
+
+	if (nodedb_shard_triggers || get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE ||
+		!has_own_trigger_after_insert(relid) || !has_shards(relid))
+		return;
+	always = makeNode(NullTest);
+	always->arg =
+		(Expr *) makeFuncCall(list_make2(makeString("pg_catalog"), makeString("clock_timestamp")),
+							  NIL, COERCE_EXPLICIT_CALL, -1);
+	always->nulltesttype = IS_NOT_NULL;
+	always->location = -1;
+	call->pstmt = copyObject(call->pstmt);
+	copy = (CopyStmt *) call->pstmt->utilityStmt;
+	copy->whereClause =
+		copy->whereClause == NULL
+			? (Node *) always
+			: (Node *) makeBoolExpr(AND_EXPR, list_make2(copy->whereClause, always), -1);
 }

@@ -8,6 +8,7 @@
  */
 #include "direct_heap.h"
 #include "tableam.h"
+#include "capture/transition_rows.h"
 
 #include "access/parallel.h"
 #include "catalog/pg_class.h"
@@ -95,6 +96,7 @@ static void capture_insert(Relation rel, TupleTableSlot *slot)
 {
 	writeset_insert(rel, slot);
 	claims_note_change(rel, NULL, slot);
+	transition_rows_after_insert(rel, slot);
 }
 
 void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int options, BulkInsertState bistate)

@@ -20,12 +20,21 @@
 #include "catalog/pg_depend.h"
 #include "executor/executor.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* The highest full ID of a resharding transaction, or 0. Any process may change it. */
 static pg_atomic_uint64 *newest;
 static pg_atomic_uint64 *count;
+
+typedef struct OwnChange
+{
+	Oid relid;
+	CommandId command; /* the first whose snapshot shows the moved rows */
+} OwnChange;
+
+static List *own_changes; /* of the current transaction */
 
 Size resharded_shmem_size(void)
 {
@@ -55,6 +64,24 @@ void resharded_note(void)
 	(void) pg_atomic_fetch_add_u64(count, 1);
 	while (seen < own && !pg_atomic_compare_exchange_u64(newest, &seen, own))
 		continue;
+}
+
+static void forget_own_changes(void *unused)
+{
+	own_changes = NIL;
+}
+
+void resharded_note_done(Oid relid)
+{
+	static MemoryContextCallback at_end = {.func = forget_own_changes};
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	OwnChange *change = palloc(sizeof(OwnChange));
+
+	*change = (OwnChange){relid, GetCurrentCommandId(false)};
+	own_changes = lappend(own_changes, change);
+	if (list_length(own_changes) == 1)
+		MemoryContextRegisterResetCallback(TopTransactionContext, &at_end);
+	MemoryContextSwitchTo(caller);
 }
 
 void resharded_note_move(Oid relid)
@@ -126,10 +153,39 @@ void resharded_check(Oid relid, Snapshot snapshot)
 						errhint("Retry the transaction.")));
 }
 
+/* Before PostgreSQL 18, an SQL function keeps its plan for a transaction, whatever has changed. */
+static bool is_outdated_plan(const PlannedStmt *plan)
+{
+	ListCell *cell;
+
+	foreach (cell, plan->rtable)
+	{
+		const RangeTblEntry *table = lfirst(cell);
+
+		if (table->rtekind == RTE_RELATION && get_rel_relkind(table->relid) != table->relkind)
+			return true;
+	}
+	return false;
+}
+
+static void check_own_change(const OwnChange *change, const QueryDesc *query)
+{
+	if (list_member_oid(query->plannedstmt->relationOids, change->relid) &&
+		(is_outdated_plan(query->plannedstmt) ||
+		 (query->snapshot != NULL && query->snapshot->curcid < change->command)))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot use a table as it was before this transaction changed its shards"),
+				 errdetail("A function has kept an earlier plan or snapshot."),
+				 errhint("Change the shards in a transaction of its own.")));
+}
+
 void resharded_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	ListCell *cell;
 
+	foreach (cell, own_changes)
+		check_own_change(lfirst(cell), query);
 	executor_next(query, call);
 	if (likely(!may_be_older(query->snapshot)) || (call->eflags & EXEC_FLAG_EXPLAIN_ONLY))
 		return;
