@@ -22,6 +22,7 @@
 #include "access_method.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "event_triggers.h"
 #include "gather.h"
 #include "locked_rows.h"
 #include "table_definition.h"
@@ -135,7 +136,7 @@ static void run_command(char *command)
 	ErrorContextCallback context = {error_context_stack, describe_step, command};
 
 	error_context_stack = &context;
-	ddl_run_unreported(command);
+	event_triggers_run_silently(command);
 	error_context_stack = context.previous;
 }
 
@@ -331,6 +332,9 @@ static void make_replicated(Oid relid)
 		run_command(lfirst(cell));
 	restore_privileges(relid, &definition);
 	AtEOXact_GUC(false, level);
+	/* This changes nothing, but fires the event triggers. */
+	ddl_run(psprintf("ALTER %s %s SET LOGGED", is_table ? "TABLE" : "SEQUENCE",
+					 relation_qualified_name(relid)));
 }
 
 /* ---- from replicated to node-local ---- */
@@ -466,7 +470,7 @@ bool convert_run(Node *stmt)
 			make_replicated(relid);
 		else if (set_method != NULL)
 			make_local(relid, method_of(set_method));
-		return scope == DDL_NODE;
+		return true;
 	}
 }
 

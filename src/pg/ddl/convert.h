@@ -9,8 +9,8 @@
 #include "nodes/parsenodes.h"
 
 /*
- * If the command is such a conversion, perform it in the current transaction, or raise an error.
- * Returns false if the command must still run. After a conversion, it only fires event triggers.
+ * If the command is such a conversion, perform it in the current transaction and return true.
+ * Otherwise do nothing and return false. A conversion that is not possible raises an error.
  */
 extern bool convert_run(Node *stmt);
 

@@ -31,6 +31,7 @@ typedef struct Command
 {
 	struct Command *outer;
 	int call_depth; /* function_call_depth outside the functions that it calls */
+	bool is_silent;
 	bool has_fired_start;
 	bool protects_tables;
 	bool protects_settings;
@@ -40,12 +41,15 @@ typedef struct Command
 } Command;
 
 static Command *current;
+static bool next_is_silent;
 
 void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 {
 	Command command = {
 		.outer = current, .call_depth = function_call_depth, .outer_rewriting = ddl_rewriting};
 
+	command.is_silent = next_is_silent;
+	next_is_silent = false;
 	current = &command;
 	PG_TRY();
 	{
@@ -55,6 +59,20 @@ void event_triggers_run_command(void (*run)(void *call), UtilityCall *call)
 	{
 		current = command.outer;
 		ddl_rewriting = command.outer_rewriting;
+	}
+	PG_END_TRY();
+}
+
+void event_triggers_run_silently(const char *command)
+{
+	next_is_silent = true;
+	PG_TRY();
+	{
+		ddl_run(command);
+	}
+	PG_FINALLY();
+	{
+		next_is_silent = false;
 	}
 	PG_END_TRY();
 }
@@ -172,7 +190,8 @@ void event_triggers_check_function(Oid function)
 /* The statements of an extension's script are not the current command. */
 static bool is_watching(void)
 {
-	return current != NULL && (current->has_fired_start || current->reads != NULL) &&
+	return current != NULL &&
+		   (current->is_silent || current->has_fired_start || current->reads != NULL) &&
 		   !creating_extension;
 }
 
@@ -209,7 +228,8 @@ Datum event_triggers_wrap_call(WatchedCall *call)
 
 	if (!is_watching())
 		return function_calls_continue(call);
-	if (current->has_fired_start && is_event(call, "ddl_command_start"))
+	if ((current->is_silent && CALLED_AS_EVENT_TRIGGER(call->fcinfo)) ||
+		(current->has_fired_start && is_event(call, "ddl_command_start")))
 		return (Datum) 0;
 	if (is_event(call, "sql_drop") || is_event(call, "ddl_command_end"))
 		event_triggers_end_protection();

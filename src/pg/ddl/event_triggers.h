@@ -11,6 +11,12 @@
 /* Call `run` for one command at its origin. The other functions concern the innermost such call. */
 extern void event_triggers_run_command(void (*run)(void *call), UtilityCall *call);
 
+/*
+ * Run a command without its triggers. Unlike with ddl_run_unreported(), other libraries see a whole
+ * command, which pgaudit needs if it validates a foreign key.
+ */
+extern void event_triggers_run_silently(const char *command);
+
 /* Fire the triggers on ddl_command_start now, instead of when PostgreSQL runs the command. */
 extern void event_triggers_fire_start(const UtilityCall *call);
 /* Like the active snapshot, which STABLE functions use, the new one hides those triggers' rows. */

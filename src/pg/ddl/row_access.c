@@ -49,7 +49,7 @@ static void set_access(RowAccess *access)
 #define WITH_ACCESS(access, call)                                                                  \
 	do                                                                                             \
 	{                                                                                              \
-		RowAccess *outer = current;                                                                \
+		RowAccess *volatile outer = current;                                                       \
                                                                                                    \
 		set_access(access);                                                                        \
 		PG_TRY();                                                                                  \
