@@ -990,7 +990,24 @@ def a_function_cannot_use_a_plan_or_snapshot_from_before_sharding(c):
                 fails("0A000", p.sharded.execute,
                       "DO $$DECLARE n int; BEGIN FOR i IN 1..2 LOOP n = lines();"
                       f" IF i = 1 THEN PERFORM nodedb.{call}; END IF; END LOOP; END$$")
-            equal(p.sharded.value(f"SELECT nodedb.{call}; SELECT lines()"), "1")
+            equal(p.sharded.value(f"SELECT nodedb.{call}; INSERT INTO line VALUES (1, 1)"
+                                  " ON CONFLICT (id) DO UPDATE SET t = 1; SELECT lines()"), "1")
+
+
+@test
+def a_partition_can_be_added_while_its_table_is_read(c):
+    with schema(c, "on_demand", """
+            CREATE TABLE line (t int, id int) PARTITION BY LIST (id);
+            CREATE TABLE early PARTITION OF line FOR VALUES IN (0);
+            CREATE TABLE log (n serial, note text);
+            CREATE FUNCTION lines() RETURNS bigint STABLE RETURN (SELECT count(*) FROM line);
+            CREATE FUNCTION extend() RETURNS void LANGUAGE plpgsql
+                AS 'BEGIN CREATE TABLE late PARTITION OF line DEFAULT; END'""") as p:
+        p.shard("line")
+        p.run("SELECT extend(), lines()")
+        add_line_trigger(p, "AFTER INSERT ON late FOR EACH ROW",
+                         "INSERT INTO log (note) VALUES (NEW.id)")
+        p.run(COPY_LINES, "TABLE log")
 
 
 @test

@@ -86,6 +86,7 @@
 #include "parser/parse_utilcmd.h"
 #include "partitioning/partbounds.h"
 #include "partitioning/partdesc.h"
+#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "tcop/dest.h"
 #include "tcop/tcopprot.h"
@@ -723,6 +724,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	Rows		rows;
 	TimestampTz locked;
 	Estimates  *estimates;
+	bool		is_new_and_empty;
 
 	if (column != NULL)
 		read_groups(&p, groups);
@@ -745,6 +747,8 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 		ddl_shards_raise_changed(p.relid);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
+	is_new_and_empty = !apply_active && rel->rd_createSubid != InvalidSubTransactionId && rel->rd_rel->relkind == RELKIND_RELATION &&
+		RelationGetNumberOfBlocks(rel) == 0;
 	table_close(rel, NoLock);
 	damaged = damage_any_listed(find_all_inheritors(p.relid, AccessExclusiveLock, NULL));
 	prepared = prepared && ddl_shards_finish();
@@ -763,7 +767,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 		hidden_keys_after_sharding(p.relid);
 	}
 	gather_drop_remote_rows(p.relid);
-	resharded_note_done(p.relid);
+	resharded_note_done(p.relid, !is_new_and_empty);
 	if (estimates != NULL)
 		estimates_restore(estimates, &p);
 	rights_back(&caller);

@@ -14,7 +14,6 @@
 #include "shard_tree.h"
 #include "state/replica/fetched_rows.h"
 
-#include "access/table.h"
 #include "access/tableam.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_language.h"
@@ -28,6 +27,7 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/partcache.h"
+#include "utils/plancache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/typcache.h"
@@ -128,6 +128,16 @@ static void identify_moved_row(HeapTuple row, FetchedRow fetched, Oid table)
 	(void) show_row(row, fetched.relid, table, row);
 }
 
+/* A trigger's plans depend on its row type, which the setting or an update of nodedb can change. */
+static void note_row_type(bool is_of_table)
+{
+	static int previous = -1;
+
+	if (previous >= 0 && previous != is_of_table)
+		ResetPlanCache();
+	previous = is_of_table;
+}
+
 Datum shard_triggers_wrap_call(WatchedCall *call)
 {
 	TriggerData *real = (TriggerData *) call->fcinfo->context;
@@ -149,6 +159,8 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 		identify_moved_row(real->tg_newtuple, fetched_rows[1], shard);
 	}
 	relid = table_of_shard(shard);
+	if (OidIsValid(shard_tree_identify(shard).table))
+		note_row_type(OidIsValid(relid) && !nodedb_shard_triggers);
 	if (!OidIsValid(relid) || !nodedb_pg_class(relid, &form))
 		return function_calls_continue(call);
 	shown = *real;
@@ -350,7 +362,7 @@ void shard_triggers_guard_moves(PlanState *state)
 
 static bool has_own_trigger_after_insert(Oid relid)
 {
-	Relation rel = try_table_open(relid, AccessShareLock);
+	Relation rel = RelationIdGetRelation(relid); /* COPY locks only the partitions that it uses */
 	bool found = false;
 
 	if (rel == NULL)
@@ -363,17 +375,18 @@ static bool has_own_trigger_after_insert(Oid relid)
 				 TRIGGER_TYPE_MATCHES(trigger->tgtype, TRIGGER_TYPE_ROW, TRIGGER_TYPE_AFTER,
 									  TRIGGER_TYPE_INSERT);
 	}
-	table_close(rel, AccessShareLock);
+	RelationClose(rel);
 	return found;
 }
 
-static bool has_shards(Oid relid)
+static bool has_triggers_on_shards(Oid relid)
 {
 	List *leaves = shard_tree_leaves(relid);
 	ListCell *cell;
 
 	foreach (cell, leaves)
-		if (shard_tree_is_sharded(lfirst_oid(cell)))
+		if (has_own_trigger_after_insert(lfirst_oid(cell)) &&
+			shard_tree_is_sharded(lfirst_oid(cell)))
 			return true;
 	return false;
 }
@@ -386,7 +399,7 @@ void shard_triggers_keep_copy_order(UtilityCall *call)
 	NullTest *always;
 
 	if (nodedb_shard_triggers || get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE ||
-		!has_own_trigger_after_insert(relid) || !has_shards(relid))
+		!has_triggers_on_shards(relid))
 		return;
 	always = makeNode(NullTest);
 	always->arg =

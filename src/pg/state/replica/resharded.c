@@ -71,13 +71,13 @@ static void forget_own_changes(void *unused)
 	own_changes = NIL;
 }
 
-void resharded_note_done(Oid relid)
+void resharded_note_done(Oid relid, bool had_rows)
 {
 	static MemoryContextCallback at_end = {.func = forget_own_changes};
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 	OwnChange *change = palloc(sizeof(OwnChange));
 
-	*change = (OwnChange){relid, GetCurrentCommandId(false)};
+	*change = (OwnChange){relid, had_rows ? GetCurrentCommandId(false) : FirstCommandId};
 	own_changes = lappend(own_changes, change);
 	if (list_length(own_changes) == 1)
 		MemoryContextRegisterResetCallback(TopTransactionContext, &at_end);
@@ -162,7 +162,9 @@ static bool is_outdated_plan(const PlannedStmt *plan)
 	{
 		const RangeTblEntry *table = lfirst(cell);
 
-		if (table->rtekind == RTE_RELATION && get_rel_relkind(table->relid) != table->relkind)
+		if (table->rtekind == RTE_RELATION &&
+			table->relkind != RELKIND_COMPOSITE_TYPE && /* EXCLUDED */
+			get_rel_relkind(table->relid) != table->relkind)
 			return true;
 	}
 	return false;

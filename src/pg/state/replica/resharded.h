@@ -14,7 +14,7 @@ extern void resharded_shmem_init(void *at, bool found);
 /* The current transaction gives a table new shards, or merges them. */
 extern void resharded_note(void);
 /* It has done so for this table. Its own earlier snapshots and plans then get 0A000. */
-extern void resharded_note_done(Oid relid);
+extern void resharded_note_done(Oid relid, bool had_rows);
 /* The current transaction ships the rows of this table to another data group. */
 extern void resharded_note_move(Oid relid);
 /* A number that changes with each such transaction on this server. */
