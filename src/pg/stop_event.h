@@ -35,6 +35,7 @@
  *             database-cleanup   the cleanup worker has started, and has removed nothing
  *             indexes-listing    the search for indexes that are set aside has its snapshot, and has looked at no file
  *             before-unlink      an applier has committed and released its locks, and has not deleted the files that it dropped
+ *   backend   object-missing     a large object that it is about to change has no row in nodedb.large_objects
  *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed
  *   builder   shards-copied      of a table that is being distributed: the rows of the first pass are copied
  *             shards-locked      ... and it is locked: last moment before the last pass

@@ -1,6 +1,6 @@
 /*
- * capture.c: replacements for PostgreSQL's functions that change large objects. Each one calls the
- * original function and adds the change to the write set. redirect/ sends the calls here.
+ * capture.c: replacements for PostgreSQL's functions that use large objects. Each one calls the
+ * original function and adds any change to the write set. redirect/ sends the calls here.
  *
  * Invariants:
  * 1. A transaction locks an object's row in nodedb.large_objects before it changes the object. The
@@ -9,14 +9,17 @@
  * 2. A change is captured after PostgreSQL has made it. An error aborts the (sub)transaction, which
  *    undoes both.
  * 3. A replacement requires the same privileges as the original, on the function and the object.
+ * 4. A function that names an object first waits as a read does.
  */
 #include "largeobject.h"
 
 #include "core/base/base.h"
 #include "hooks.h"
 #include "nodedb.h"
+#include "session/read_function.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "stop_event.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
@@ -55,6 +58,8 @@ PG_FUNCTION_INFO_V1(nodedb_lo_truncate);
 PG_FUNCTION_INFO_V1(nodedb_lo_truncate64);
 PG_FUNCTION_INFO_V1(nodedb_lo_unlink);
 PG_FUNCTION_INFO_V1(nodedb_lo_function);
+PG_FUNCTION_INFO_V1(largeobject_get);
+PG_FUNCTION_INFO_V1(largeobject_export);
 
 /* ---- the two tables ---- */
 
@@ -255,8 +260,15 @@ static bool is_shared_object(Oid object)
 		return false;
 	if (largeobject_lock(object))
 		return true;
+	STOP_EVENT("object-missing");
+	/* Another transaction can create it at any moment, and it must not count as node-local then. */
+	if (!LargeObjectExists(object))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("large object %u does not exist", object)));
+	if (largeobject_lock(object))
+		return true;
 	session_note_local_write();
-	if (warned != pg_lxid(MyProc) && LargeObjectExists(object))
+	if (warned != pg_lxid(MyProc))
 		ereport(
 			WARNING,
 			(errmsg("large object %u exists only on this node", object),
@@ -283,6 +295,17 @@ static Oid new_object(void)
 	return next++;
 }
 
+/* Another node may have just dropped an object with the requested OID. */
+static Oid prepare_creation(Oid requested)
+{
+	read_function_begin();
+	if (!OidIsValid(requested))
+		return new_object();
+	if (LargeObjectExists(requested))
+		read_function_await_latest();
+	return requested;
+}
+
 static void capture_creation(Oid object)
 {
 	insert_row(object);
@@ -294,8 +317,7 @@ static Oid create_object(Oid object)
 	if (!largeobject_is_shared())
 		return DatumGetObjectId(largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0));
 	PreventCommandIfReadOnly("lo_create()");
-	if (!OidIsValid(object))
-		object = new_object();
+	object = prepare_creation(object);
 	(void) largeobject_call(be_lo_create, ObjectIdGetDatum(object), 0, 0);
 	capture_creation(object);
 	return object;
@@ -361,8 +383,7 @@ Datum nodedb_lo_import(PG_FUNCTION_ARGS)
 												 PG_GETARG_DATUM(1), 0)
 							  : largeobject_call(be_lo_import, PG_GETARG_DATUM(0), 0, 0);
 	PreventCommandIfReadOnly("lo_import()");
-	if (!OidIsValid(object))
-		object = new_object();
+	object = prepare_creation(object);
 	(void) largeobject_call(be_lo_import_with_oid, PG_GETARG_DATUM(0), ObjectIdGetDatum(object), 0);
 	capture_creation(object);
 	for (;;)
@@ -396,8 +417,7 @@ Datum nodedb_lo_from_bytea(PG_FUNCTION_ARGS)
 		return largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data),
 								0);
 	PreventCommandIfReadOnly("lo_from_bytea()");
-	if (!OidIsValid(object))
-		object = new_object();
+	object = prepare_creation(object);
 	(void) largeobject_call(be_lo_from_bytea, ObjectIdGetDatum(object), PointerGetDatum(data), 0);
 	capture_creation(object);
 	capture_data(object, 0, VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data));
@@ -413,6 +433,7 @@ Datum nodedb_lo_put(PG_FUNCTION_ARGS)
 
 	function_check_original(fcinfo, F_LO_PUT);
 	PreventCommandIfReadOnly("lo_put()");
+	read_function_await_latest();
 	shared = is_shared_object(object);
 	(void) largeobject_call(be_lo_put, ObjectIdGetDatum(object), Int64GetDatum(position),
 							PointerGetDatum(data));
@@ -421,12 +442,34 @@ Datum nodedb_lo_put(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+static Datum call_reader(PGFunction original, FunctionCallInfo fcinfo)
+{
+	Datum result;
+
+	read_function_push_snapshot();
+	result = original(fcinfo);
+	PopActiveSnapshot();
+	return result;
+}
+
+Datum largeobject_get(PG_FUNCTION_ARGS)
+{
+	return call_reader(PG_NARGS() > 1 ? be_lo_get_fragment : be_lo_get, fcinfo);
+}
+
+Datum largeobject_export(PG_FUNCTION_ARGS)
+{
+	return call_reader(be_lo_export, fcinfo);
+}
+
 Datum nodedb_lo_open(PG_FUNCTION_ARGS)
 {
 	int fd;
 
 	function_check_original(fcinfo, F_LO_OPEN);
-	fd = DatumGetInt32(DirectFunctionCall2(be_lo_open, PG_GETARG_DATUM(0), PG_GETARG_DATUM(1)));
+	if ((PG_GETARG_INT32(1) & INV_WRITE) != 0)
+		read_function_await_latest();
+	fd = DatumGetInt32(call_reader(be_lo_open, fcinfo));
 	note_opened(fd, PG_GETARG_OID(0));
 	PG_RETURN_INT32(fd);
 }
@@ -488,6 +531,7 @@ Datum nodedb_lo_unlink(PG_FUNCTION_ARGS)
 
 	function_check_original(fcinfo, F_LO_UNLINK);
 	PreventCommandIfReadOnly("lo_unlink()");
+	read_function_await_latest();
 	/* Wait for other writers before PostgreSQL takes a lock that their applier may need. */
 	(void) is_shared_object(object);
 	return DirectFunctionCall1(be_lo_unlink, ObjectIdGetDatum(object));

@@ -8,6 +8,7 @@
 #include "largeobject.h"
 
 #include "hooks.h"
+#include "session/read_function.h"
 #include "nodedb.h"
 
 #include "access/genam.h"
@@ -220,15 +221,16 @@ static List *lock_objects(List *names, List *objects)
 {
 	ListCell *lc;
 
-	if (names != NIL && largeobject_is_shared())
-		foreach (lc, names)
-		{
-			Oid object = oidparse(lfirst(lc));
+	if (names == NIL || !largeobject_is_shared())
+		return objects;
+	read_function_await_latest();
+	foreach (lc, names)
+	{
+		Oid object = oidparse(lfirst(lc));
 
-			if (!list_member_oid(objects, object) && may_administer(object) &&
-				largeobject_lock(object))
-				objects = lappend_oid(objects, object);
-		}
+		if (!list_member_oid(objects, object) && may_administer(object) && largeobject_lock(object))
+			objects = lappend_oid(objects, object);
+	}
 	return objects;
 }
 

@@ -26,6 +26,7 @@
 
 #include "commit.h"
 #include "portal.h"
+#include "read_function.h"
 #include "read_partial.h"
 #include "reference.h"
 
@@ -45,6 +46,7 @@
 #include "access/parallel.h"
 #include "access/transam.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_language.h"
@@ -271,6 +273,17 @@ function_reads(Oid function)
 			case F_LO_EXPORT:
 			case F_LO_OPEN:
 				return true;
+			/* They assign a transaction ID, after which that snapshot cannot be exchanged. */
+			case F_TXID_CURRENT:
+			case F_PG_CURRENT_XACT_ID:
+			case F_LO_CREAT:
+			case F_LO_CREATE:
+			case F_LO_FROM_BYTEA:
+			case F_LO_IMPORT_TEXT:
+			case F_LO_IMPORT_TEXT_OID:
+			case F_LO_PUT:
+			case F_LO_UNLINK:
+				return IsolationIsSerializable();
 			default:
 				return false;
 		}
@@ -420,6 +433,13 @@ read_before_statement(QueryDesc *query, bool must_read)
 	read_mark_waited(&groups);
 }
 
+/* Whether a new snapshot would be no different from the transaction's. */
+static bool
+shows_all_commits(void)
+{
+	return !IsInParallelMode() && !RecoveryInProgress() && !read_snapshot_shows_more(GetLatestSnapshot(), GetTransactionSnapshot());
+}
+
 /* The level in force at the first query counts for the whole transaction: its snapshot does not move again. */
 static void
 settle_transaction(QueryDesc *query)
@@ -476,7 +496,7 @@ settle_transaction(QueryDesc *query)
 	}
 	else if (old || newer)
 	{
-		renewed = read_renew_transaction(query);
+		renewed = read_renew_transaction(query) || shows_all_commits();
 		if (!renewed && old)
 			read_raise_old_snapshot();
 	}
@@ -489,6 +509,24 @@ settle_transaction(QueryDesc *query)
 		read_partial_settle_locally(query, changes);
 	snapshot_imported = false;
 	read_mark_waited(&all);
+}
+
+bool
+read_is_concerned(void)
+{
+	return concerned();
+}
+
+bool
+read_is_unsettled(void)
+{
+	return IsolationUsesXactSnapshot() && settled_lxid != pg_lxid(MyProc);
+}
+
+void
+read_settle(void)
+{
+	settle_transaction(NULL);
 }
 
 void
@@ -990,6 +1028,7 @@ after_utility(Node *statement)
 {
 	if (!IsA(statement, LockStmt) && !imports_snapshot(statement))
 		return;
+	read_snapshot_note_early_xid();
 	if (!concerned() || !read_view_is_needed())
 		return;
 	if (IsA(statement, LockStmt))

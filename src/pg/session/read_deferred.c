@@ -25,6 +25,7 @@
  * 3. A confirmed read confirms the earlier reads of its term, so one record for each group is
  *    enough. A record is replaced only by one of the same term, unless it is confirmed.
  */
+#include "read_function.h"
 #include "read_internal.h"
 
 #include "tid_flow.h"
@@ -231,6 +232,7 @@ PlannedStmt *read_deferred_plan(Query *query, PlannerCall *call)
 	List *tid_flow = tid_flow_examine(query);
 	PlannedStmt *plan;
 
+	read_function_before_planning(query);
 	read_tids_planning(query);
 	CONFIRMING_ERRORS(plan = planner_next(query, call));
 	tid_flow_attach(plan, tid_flow);

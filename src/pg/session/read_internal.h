@@ -273,6 +273,8 @@ extern bool read_snapshot_is_old(Snapshot s);
  * there reads the same.
  */
 extern void read_stand_in(QueryDesc *query, bool anew);
+/* Call this after LOCK TABLE, which can assign a transaction ID before the first snapshot. */
+extern void read_snapshot_note_early_xid(void);
 /* REPEATABLE READ: take the transaction's snapshot anew. query is NULL before a utility statement. False when somebody else holds it. */
 extern bool read_renew_transaction(QueryDesc *query);
 /* READ COMMITTED: the snapshot that a utility statement of this portal scans under. */

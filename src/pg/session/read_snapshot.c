@@ -219,6 +219,24 @@ read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id)
 		overwrite_snapshot(ActivePortal->portalSnapshot, source, view_id);
 }
 
+/* SSI treats an ID that precedes the first snapshot alike for any later snapshot. */
+static TransactionId early_xid = InvalidTransactionId;
+
+void
+read_snapshot_note_early_xid(void)
+{
+	if (!FirstSnapshotSet)
+		early_xid = GetTopTransactionIdIfAny();
+}
+
+static bool
+may_have_written(void)
+{
+	TransactionId xid = GetTopTransactionIdIfAny();
+
+	return TransactionIdIsValid(xid) && (xid != early_xid || GetCurrentCommandId(false) != FirstCommandId);
+}
+
 /*
  * The transaction's snapshot is registered by snapmgr.c itself; whoever else holds one besides this query and the active portal may have read
  * under it. So everything of ours is taken down, and only when nothing else is left the snapshot is forgotten; then all is put back.
@@ -232,7 +250,7 @@ read_renew_transaction(QueryDesc *query)
 	bool		alone;
 
 	/* What a SERIALIZABLE transaction wrote is tied to the snapshot that PostgreSQL's SSI keeps for it. */
-	if (IsInParallelMode() || (IsolationIsSerializable() && TransactionIdIsValid(GetTopTransactionIdIfAny())))
+	if (IsInParallelMode() || (IsolationIsSerializable() && may_have_written()))
 		return false;
 	if (query != NULL)
 	{

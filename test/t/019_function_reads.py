@@ -1,0 +1,104 @@
+#!/usr/bin/env python3
+"""Functions that run outside the executor see earlier commits, and cause no needless 40001."""
+import concurrent.futures
+import struct
+
+from harness import equal, fails, fixture, main, poll, setup, test
+from scenario import SECONDS, Session, local, make, release, stopped
+from workers import paused
+
+setup(nodes=3)
+
+LO_OPEN, LOREAD, LOWRITE, LO_LSEEK, LO_CREAT = 952, 954, 955, 956, 957
+READ, WRITE, SEEK_END = 0x40000, 0x20000, 2
+
+
+@fixture
+def objects(c):
+    make(c, "CREATE TABLE t AS SELECT 1 AS v; CREATE TABLE other ()",
+         "CREATE FUNCTION content(oid) RETURNS text LANGUAGE plpgsql"
+         " AS $$BEGIN RETURN encode(lo_get($1), 'escape'); END$$",
+         "CREATE FUNCTION first() RETURNS int STABLE LANGUAGE plpgsql AS"
+         " 'DECLARE r record; BEGIN FOR r IN TABLE t LOOP RETURN r.v; END LOOP; END'")
+
+
+def call(session, function, *arguments):
+    return session.call_binary(function, *(
+        value if isinstance(value, bytes) else struct.pack("!i", value) for value in arguments))
+
+
+def while_behind(c, change, action, level="READ COMMITTED"):
+    """Run action(session) in a transaction on a node that has not applied the change yet."""
+    with c.connect(2) as session, concurrent.futures.ThreadPoolExecutor() as pool:
+        session.execute("BEGIN ISOLATION LEVEL " + level)
+        with paused(c, 2, "applier"):
+            c.execute(1, change)
+            result = pool.submit(action, session)
+            poll("a result or a wait", lambda: result.done() or local(
+                c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+                " AND wait_event_type = 'Extension'", session.pid), SECONDS)
+        value = result.result(SECONDS)
+        session.execute("COMMIT")
+        return value
+
+
+@test
+def a_large_object_is_read_after_its_latest_change(c):
+    c.execute(1, "SELECT lo_create(1)")
+    for level in "READ COMMITTED", "REPEATABLE READ":
+        equal(while_behind(c, "SELECT lo_put(1, 0, 'a')",
+                           lambda s: call(s, LOREAD, call(s, LO_OPEN, 1, READ), 9), level), b"a")
+        equal(while_behind(c, "SELECT lo_put(1, 0, 'b')",
+                           lambda s: s.value("SELECT content(1)"), level), "b")
+
+
+@test
+def an_append_to_a_large_object_overwrites_nothing(c):
+    def append(session):
+        descriptor = call(session, LO_OPEN, 2, WRITE)
+        call(session, LO_LSEEK, descriptor, 0, SEEK_END)
+        call(session, LOWRITE, descriptor, b"b")
+
+    c.execute(1, "SELECT lo_create(2)")
+    while_behind(c, "SELECT lo_put(2, 0, 'a')", append)
+    equal([c.value(node, "SELECT content(2)") for node in c], ["ab"] * 3)
+
+
+@test
+def a_change_finds_the_latest_large_objects(c):
+    for change, sql in (("lo_create(3)", "SELECT lo_put(3, 0, 'a')"),
+                        ("lo_create(4)", "SELECT lo_unlink(4)"),
+                        ("lo_create(5)", "GRANT SELECT ON LARGE OBJECT 5 TO public"),
+                        ("lo_unlink(5)", "SELECT lo_from_bytea(5, 'b')")):
+        while_behind(c, "SELECT " + change, lambda s, sql=sql: s.execute(sql))
+    equal(c.value(3, "SELECT content(3) || content(5)"), "ab")
+    fails("42704", c.execute, 3, "SELECT lo_put(4, 0, 'a')")
+
+
+@test
+def a_large_object_that_appears_during_a_write_is_not_node_local(c):
+    with Session(c, 2, "SET nodedb.stop_at = 'object-missing'") as writer:
+        writer.start("SELECT lo_put(6, 0, 'new')")
+        stopped(c, 2, "object-missing")
+        c.execute(1, "SELECT lo_from_bytea(6, 'old')")
+        c.wait_caught_up()
+        release(c, 2, "object-missing")
+        equal(writer.end(), "ok")
+    equal([c.value(node, "SELECT content(6)") for node in c], ["new"] * 3)
+
+
+@test
+def an_unrelated_commit_does_not_fail_the_first_read(c):
+    def read_after(session, first):
+        session.execute(first) if first else call(session, LO_CREAT, WRITE)
+        return session.value("TABLE t")
+
+    unrelated = "INSERT INTO other DEFAULT VALUES"
+    equal(while_behind(c, unrelated, lambda s: s.value("TABLE t"), "SERIALIZABLE; LOCK t"), "1")
+    for first in ("SELECT txid_current()", "SELECT lo_create(0)", None,
+                  "SELECT FROM t WHERE v = first()"):
+        equal(while_behind(c, unrelated,
+                           lambda s, first=first: read_after(s, first), "SERIALIZABLE"), "1")
+
+
+main()
