@@ -47,6 +47,15 @@ def check_cycle(c):
 
 
 @test
+def last_value_is_exact_while_the_statement_has_a_batch(c):
+    c.execute(1, "CREATE SEQUENCE batched; CREATE FUNCTION draw_and_look() RETURNS bigint"
+                 " LANGUAGE sql AS $$SELECT nextval('batched') FROM generate_series(1, 20);"
+                 " SELECT last_value FROM batched$$")
+    equal([c.value(node, "SELECT draw_and_look()") for node in (1, 2)], ["20", "40"])
+    c.execute(1, "DROP FUNCTION draw_and_look; DROP SEQUENCE batched")
+
+
+@test
 def cycle_works_in_both_scopes(c):
     check_cycle(c)
     c.execute(1, "ALTER ROLE postgres SET nodedb.scope = database")

@@ -245,6 +245,8 @@ bool ordered_position(const SequenceInfo *info, SequencePosition *position)
 	}
 	if (own == NULL && !names_reused(info->oid, &sequence))
 	{
+		if (info->batch.values.left > 0)
+			give_back_batches(true);
 		call_current_holder(HOLDER_LOOK, &sequence, &reply);
 		*position = reply.position;
 		if (reply.has_position)
