@@ -605,7 +605,7 @@ def a_function_that_never_returns_in_another_session_stops_nothing(c):
     make(c, "DROP TABLE loop", "DROP FUNCTION days")
 
 
-@needs(a_rebuild_on_one_node_is_reported_until_all_nodes_compare)
+@needs(a_rebuild_reports_a_body_whose_parsing_depends_on_the_session)
 @test
 def an_update_that_is_hot_on_some_nodes_only_is_reported(c):
     make(c, "CREATE TABLE h (id int PRIMARY KEY, v text, filler text)",
