@@ -90,7 +90,11 @@ def a_large_object_that_appears_during_a_write_is_not_node_local(c):
 @test
 def an_unrelated_commit_does_not_fail_the_first_read(c):
     def read_after(session, first):
-        session.execute(first) if first else call(session, LO_CREAT, WRITE)
+        if first:
+            session.execute(first)
+        else:
+            session.execute("SELECT $1::int", 1)  # leaves a portal
+            call(session, LO_CREAT, WRITE)
         return session.value("TABLE t")
 
     unrelated = "INSERT INTO other DEFAULT VALUES"

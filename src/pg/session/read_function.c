@@ -32,10 +32,20 @@ static bool can_settle(void)
 	return ActivePortal == NULL && read_is_unsettled() && concerns_client();
 }
 
+/* It holds a snapshot until the next query replaces it, which the fast path does not do. */
+static void drop_finished_portal(void)
+{
+	Portal unnamed = GetPortalByName("");
+
+	if (unnamed != NULL && unnamed->status == PORTAL_READY && unnamed->atEnd)
+		PortalDrop(unnamed, false);
+}
+
 void read_function_begin(void)
 {
 	if (!can_settle())
 		return;
+	drop_finished_portal();
 	PopActiveSnapshot();
 	read_settle();
 	PushActiveSnapshot(GetTransactionSnapshot());
