@@ -333,7 +333,8 @@ static void make_replicated(Oid relid)
 	restore_privileges(relid, &definition);
 	AtEOXact_GUC(false, level);
 	/* This changes nothing, but fires the event triggers. */
-	ddl_run(psprintf("ALTER %s %s SET LOGGED", is_table ? "TABLE" : "SEQUENCE",
+	ddl_run(psprintf(is_table ? "ALTER TABLE %s SET ACCESS METHOD nodedb"
+							  : "ALTER SEQUENCE %s SET LOGGED",
 					 relation_qualified_name(relid)));
 }
 
