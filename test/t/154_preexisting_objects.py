@@ -96,9 +96,10 @@ def the_remedies_work(c):
 @test
 def older_objects_are_reported_refused_and_repaired(c):
     """These are steps of one test, because the nodes' catalogs agree only after the last."""
-    init_cluster_says_what_stays_local(c)
-    objects_of_all_nodes_can_be_used(c)
-    objects_of_one_node_are_refused(c)
+    for step in (init_cluster_says_what_stays_local, objects_of_all_nodes_can_be_used,
+                 objects_of_one_node_are_refused):
+        step(c)
+        c.check_nodes(complete=False)
     the_remedies_work(c)
 
 

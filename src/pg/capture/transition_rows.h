@@ -8,7 +8,7 @@
 
 #include "nodes/execnodes.h"
 
-/* If so, an INSERT must copy each row of its input to ri_newTupleSlot. */
+/* Whether the node needs this correction. An INSERT must then copy its rows to ri_newTupleSlot. */
 extern bool transition_rows_are_affected(const PlanState *state);
 /* Call this for each started node that may modify a table. COPY needs no such call. */
 extern void transition_rows_watch(PlanState *state);

@@ -163,7 +163,7 @@ static bool may_affect_rewrite(const DdlCommand *c)
 	const ListCell *cell;
 
 	if (IsA(c->stmt, DropStmt) && c->named == NIL)
-		return false;
+		return false; /* DROP ... IF EXISTS has found nothing */
 	foreach (cell, c->relations)
 		if (list_member_oid(ddl_rewriting, lfirst_oid(cell)) &&
 			ddl_relation_lock_mode(c, lfirst_oid(cell)) == AccessExclusiveLock)

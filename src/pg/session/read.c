@@ -273,7 +273,7 @@ function_reads(Oid function)
 			case F_LO_EXPORT:
 			case F_LO_OPEN:
 				return true;
-			/* They assign a transaction ID, after which that snapshot cannot be exchanged. */
+			/* They assign a transaction ID, after which a SERIALIZABLE snapshot cannot be exchanged. */
 			case F_TXID_CURRENT:
 			case F_PG_CURRENT_XACT_ID:
 			case F_LO_CREAT:

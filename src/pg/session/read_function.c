@@ -32,7 +32,7 @@ static bool can_settle(void)
 	return ActivePortal == NULL && read_is_unsettled() && concerns_client();
 }
 
-/* It holds a snapshot until the next query replaces it, which the fast path does not do. */
+/* The unnamed portal keeps its snapshot until the next query. A fast-path call is no query. */
 static void drop_finished_portal(void)
 {
 	Portal unnamed = GetPortalByName("");

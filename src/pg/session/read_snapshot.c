@@ -219,7 +219,7 @@ read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id)
 		overwrite_snapshot(ActivePortal->portalSnapshot, source, view_id);
 }
 
-/* SSI treats an ID that precedes the first snapshot alike for any later snapshot. */
+/* A transaction ID that was assigned before the first snapshot. SSI does not register such an ID, so replacing the snapshot loses nothing. */
 static TransactionId early_xid = InvalidTransactionId;
 
 void

@@ -92,7 +92,7 @@ static HeapTuple convert_row(HeapTuple row, TupleDesc from, TupleDesc to)
 	converted = heap_form_tuple(to, new_values, new_nulls);
 	converted->t_self = row->t_self;
 	converted->t_tableOid = row->t_tableOid;
-	/* A stored row has its transaction IDs where any other has its type, and flags tell which. */
+	/* Keep xmin and xmax of a stored row, and clear the flags that mark a composite datum. */
 	if (HeapTupleHeaderGetTypeId(row->t_data) != from->tdtypeid)
 	{
 		converted->t_data->t_choice = row->t_data->t_choice;
