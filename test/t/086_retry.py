@@ -153,6 +153,16 @@ def rows_that_cannot_be_sent_prevent_the_commit(c):
 
 
 @test
+def rows_are_sent_with_the_settings_and_types_of_their_transaction(c):
+	c.execute(1, "CREATE FUNCTION temporary_row() RETURNS record LANGUAGE plpgsql AS 'DECLARE r record; BEGIN"
+		" CREATE TEMP TABLE z ON COMMIT DROP AS SELECT 1; SELECT z INTO r FROM z; RETURN r; END'")
+	with c.connect(1) as session:
+		equal(session.value("UPDATE item SET n = 1 WHERE id = 21 RETURNING timestamptz '2020-01-01Z', set_config('timezone', 'Asia/Tokyo', true)"), "2020-01-01 09:00:00+09")
+		equal(session.value("UPDATE item SET n = n + 1 WHERE id = 21 RETURNING temporary_row()"), '("(1)")')
+	equal(c.value(2, "SELECT n FROM item WHERE id = 21"), "2")
+
+
+@test
 def no_attempt_reads_the_sequence_values_of_the_one_before(c):
 	for value, outcome in (("lastval()", "40001"), ("currval('logged_id_seq')", "40001"), ("currval('counted')", "ok"), ("nextval('counted') + lastval()", "ok")):
 		with Session(c, 1, "SELECT nextval('logged_id_seq'), nextval('counted')", *settings()) as session:

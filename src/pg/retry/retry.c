@@ -16,7 +16,8 @@
  *
  * Invariants:
  * 1. Nothing is run again but after an error that says that nothing happened: errors behind the proposal are 40003, unless the log's answer was definite.
- * 2. Rows for the client (RETURNING) are kept until the commit. An error in their conversion comes before it.
+ * 2. Rows for the client (RETURNING) are kept until the commit. An error in their conversion comes before it. If the conversion needs the transaction,
+ *    the commit is left to our callers.
  * 3. Between the commit and the end of the message no cancel makes an error of it.
  * 4. Our hooks are the outermost: what other modules see are real queries. If a later module is outside, nothing is run again.
  * 5. While attempts run, the portal of a SELECT does not know its query: the rollback of an attempt would end it.
@@ -31,6 +32,7 @@
 #include "transaction_end.h"
 #include "util/process_mode.h"
 #include "lock_first.h"
+#include "returned_rows.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "session/conflict.h"
@@ -48,12 +50,10 @@
 #include "executor/executor.h"
 #include "executor/tstoreReceiver.h"
 #include "jit/jit.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
-#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
@@ -158,55 +158,6 @@ typedef struct Statement
 } Statement;
 
 static void
-try_output_value(Oid type, Datum value, bool is_null, bool is_binary)
-{
-	Oid			function;
-	bool		is_varlena;
-	char	   *text;
-
-	(is_binary ? getTypeBinaryOutputInfo : getTypeOutputInfo) (type, &function, &is_varlena);
-	if (is_null)
-		return;
-	if (is_binary)
-	{
-		(void) OidSendFunctionCall(function, value);
-		return;
-	}
-	text = OidOutputFunctionCall(function, value);
-	(void) pg_server_to_client(text, strlen(text));
-}
-
-/* Raise the errors that sending the kept rows would, such as for a character that the client's encoding lacks. */
-static void
-try_output(Portal portal)
-{
-	TupleDesc	columns = portal->tupDesc;
-	TupleTableSlot *row = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
-	MemoryContext scratch = AllocSetContextCreate(CurrentMemoryContext, "nodedb returned row", ALLOCSET_DEFAULT_SIZES);
-
-	for (int i = 0; i < columns->natts; i++)
-	{
-		const char *name = NameStr(TupleDescAttr(columns, i)->attname);
-
-		(void) pg_server_to_client(name, strlen(name));
-	}
-	while (tuplestore_gettupleslot(portal->holdStore, true, false, row))
-	{
-		MemoryContext caller = MemoryContextSwitchTo(scratch);
-
-		CHECK_FOR_INTERRUPTS();
-		slot_getallattrs(row);
-		for (int i = 0; i < columns->natts; i++)
-			try_output_value(TupleDescAttr(columns, i)->atttypid, row->tts_values[i], row->tts_isnull[i], portal->formats != NULL && portal->formats[i] == 1);
-		MemoryContextSwitchTo(caller);
-		MemoryContextReset(scratch);
-	}
-	ExecDropSingleTupleTableSlot(row);
-	MemoryContextDelete(scratch);
-	tuplestore_rescan(portal->holdStore);
-}
-
-static void
 execute(Statement *s, PlannedStmt *plan)
 {
 	QueryDesc  *outer = s->query;
@@ -220,13 +171,21 @@ execute(Statement *s, PlannedStmt *plan)
 	s->processed = query->estate->es_processed;
 	executor_next_phase(query, s->call, EXECUTOR_END);
 	FreeQueryDesc(query);
+	if (s->returning && !s->submit && returned_rows_need_transaction(s->portal))
+	{
+		PopActiveSnapshot();
+		set_hint("The server did not retry it because its rows had to be sent before the commit.");
+		return;
+	}
 	if (s->returning)
-		try_output(s->portal);
+		returned_rows_check(s->portal);
 	PopActiveSnapshot();
 	CommitTransactionCommand();
 	s->committed = true;
 	HOLD_CANCEL_INTERRUPTS();
 	cancel_held = true;
+	/* What our callers expect to find. */
+	StartTransactionCommand();
 }
 
 /* The statement under today's schema; NULL when its client would not understand the answer. */
@@ -358,8 +317,6 @@ attempt(Statement *s, int failures, NdGroupId group, uint64 behind, ErrorData *l
 	}
 	submit_expect(s->submit);
 	execute(s, plan);
-	/* What our callers expect to find. */
-	StartTransactionCommand();
 }
 
 static void
@@ -445,7 +402,8 @@ run_managed(QueryDesc *query, const ExecutorCall *call)
 	(void) conflict_take_index(&group);
 	run_attempts(&s);
 
-	s.portal->resowner = ResourceOwnerCreate(TopTransactionResourceOwner, "Portal");
+	if (s.portal->resowner == NULL)
+		s.portal->resowner = ResourceOwnerCreate(TopTransactionResourceOwner, "Portal");
 	CurrentResourceOwner = s.portal->resowner;
 	PushActiveSnapshot(GetTransactionSnapshot());	/* PortalRunMulti() pops one */
 	query->estate->es_processed = s.processed;
