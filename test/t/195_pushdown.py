@@ -124,6 +124,19 @@ def filters_aggregates_sorts_and_limits_run_on_the_replicas(c):
 
 
 @test
+def a_statement_sees_its_own_changes_of_settings(c):
+    scan = "SELECT id FROM customer WHERE id + 0 = current_setting('app.id')::int"
+    for setter in "set_config('app.id', %s::text, true)", "choose(%s)":
+        compare(c, f"""
+            CREATE OR REPLACE FUNCTION choose(int) RETURNS text LANGUAGE plpgsql
+                AS $$BEGIN RETURN set_config('app.id', $1::text, true); END$$;
+            SET app.id = 1;
+            {scan} UNION ALL SELECT length({setter % 7}) UNION ALL {scan};
+            WITH s AS (SELECT {setter % "i"} v FROM generate_series(1, 4) i)
+                SELECT v, ({scan} AND v > '' FOR UPDATE) FROM s""")
+
+
+@test
 def aggregates_are_partial_whatever_the_estimate(c):
     check(c, "SELECT date_trunc('month', at), count(*) FROM invoice GROUP BY 1"
           " HAVING count(*) > 9 ORDER BY 1 LIMIT 3", 16, "Aggregate")

@@ -27,6 +27,7 @@
 
 #include "access/genam.h"
 #include "access/xact.h"
+#include "catalog/pg_language.h"
 #include "executor/executor.h"
 #include "executor/instrument.h"
 #include "libpq/pqformat.h"
@@ -38,6 +39,8 @@
 #include "utils/memutils.h"
 
 #define LARGE_FILTER_BYTES (256 * 1024)
+/* A plan has no field for extensions. The mark is a dependency on a catalog, which is harmless. */
+#define NO_FILTERS_MARK LanguageRelationId
 
 typedef struct FilteredScan
 {
@@ -277,13 +280,20 @@ static bool changes_or_locks_rows(const PlannedStmt *plan)
 		   plan->rowMarks != NIL || plan->hasModifyingCTE;
 }
 
+void pushdown_filter_forbid(PlannedStmt *plan)
+{
+	if (changes_or_locks_rows(plan))
+		plan->relationOids = lappend_oid(plan->relationOids, NO_FILTERS_MARK);
+}
+
 void pushdown_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	MemoryContext caller;
 
 	executor_next(query, call);
 	if (nodedb_shared == NULL || !changes_or_locks_rows(query->plannedstmt) ||
-		(call->eflags & EXEC_FLAG_BACKWARD) || IsolationIsSerializable() || !filters_are_on())
+		(call->eflags & EXEC_FLAG_BACKWARD) || IsolationIsSerializable() || !filters_are_on() ||
+		list_member_oid(query->plannedstmt->relationOids, NO_FILTERS_MARK))
 		return;
 	caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 	(void) add_scans(query->planstate, NULL);

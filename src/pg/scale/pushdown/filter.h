@@ -13,7 +13,11 @@
 
 #include "nodedb.h"
 
+#include "nodes/plannodes.h"
+
 /* Filters are used in the statements that start while `is_on` is true. */
 extern void pushdown_filter_init(bool (*is_on)(void));
+/* No scan of this new plan will send a filter. */
+extern void pushdown_filter_forbid(PlannedStmt *plan);
 
 #endif

@@ -18,6 +18,7 @@
 #include "large_parameters.h"
 #include "portable.h"
 #include "references.h"
+#include "settings.h"
 #include "split.h"
 
 #include "hooks.h"
@@ -250,6 +251,8 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 	bool all_scans = remote_planner_allows_all_scans;
 	bool outer_needs_whole_tables = needs_whole_tables;
 	CostsAssumption outer_assumption = costs_assumption;
+	bool changes_settings =
+		nodedb_shared != NULL && placement_groups() > 1 && fragment_settings_may_change(query);
 	PlannedStmt *volatile plan = NULL;
 
 	needs_whole_tables = false;
@@ -257,8 +260,8 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 	planner_depth++;
 	PG_TRY();
 	{
-		plan = may_have_fragments(query) ? plan_with_fragments(query, call)
-										 : run_planner(query, call, false);
+		plan = !changes_settings && may_have_fragments(query) ? plan_with_fragments(query, call)
+															  : run_planner(query, call, false);
 	}
 	PG_FINALLY();
 	{
@@ -270,6 +273,8 @@ PlannedStmt *pushdown_plan(Query *query, PlannerCall *call)
 		remote_planner_allows_all_scans = all_scans;
 	}
 	PG_END_TRY();
+	if (changes_settings)
+		pushdown_filter_forbid(plan);
 	if (nodedb_shared != NULL && placement_groups() > 1)
 		large_parameters_restore(plan, call->params);
 	return plan;

@@ -10,11 +10,15 @@
 #include "scale/remote/protocol.h"
 #include "util/rights.h"
 #include "util/setting_lookup.h"
+#include "util/user_code.h"
 
 #include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 
 /* What the functions that portable.c accepts depend on, and the memory that a plan may use. */
 static const char *const built_in[] = {"TimeZone",
@@ -99,4 +103,38 @@ const char *fragment_settings_apply(const List *settings)
 	/* rights_back() would undo the settings. The request's own call of it ends both switches. */
 	(void) rights_of_role(role, NULL);
 	return rejected;
+}
+
+typedef struct SettingUse
+{
+	bool may_read;
+	bool may_write;
+} SettingUse;
+
+static bool note_setting_use(Oid function, void *context)
+{
+	SettingUse *use = context;
+
+	use->may_read |= function == F_CURRENT_SETTING_TEXT || function == F_CURRENT_SETTING_TEXT_BOOL;
+	if (function >= FirstNormalObjectId && function_is_user_code(function))
+	{
+		use->may_read |= func_volatile(function) == PROVOLATILE_STABLE;
+		use->may_write |= func_volatile(function) == PROVOLATILE_VOLATILE;
+	}
+	return function == F_SET_CONFIG || (use->may_read && use->may_write);
+}
+
+static bool finds_setting_change(Node *node, void *use)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, finds_setting_change, use, 0);
+	return check_functions_in_node(node, note_setting_use, use) ||
+		   expression_tree_walker(node, finds_setting_change, use);
+}
+
+bool fragment_settings_may_change(Query *query)
+{
+	return finds_setting_change((Node *) query, &(SettingUse){0});
 }

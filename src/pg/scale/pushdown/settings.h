@@ -7,7 +7,7 @@
 #include "nodedb.h"
 
 #include "lib/stringinfo.h"
-#include "nodes/pg_list.h"
+#include "nodes/parsenodes.h"
 
 /* With `of_extensions`, also the session's settings of other extensions whose library is loaded. */
 extern void fragment_settings_put(StringInfo out, bool of_extensions);
@@ -15,5 +15,8 @@ extern void fragment_settings_put(StringInfo out, bool of_extensions);
 extern List *fragment_settings_get(StringInfo in);
 /* Until the branch's request ends. Returns NULL, or a setting whose value is invalid here. */
 extern const char *fragment_settings_apply(const List *settings);
+
+/* Whether the query may change a setting that it reads. A replica would use the old value. */
+extern bool fragment_settings_may_change(Query *query);
 
 #endif
