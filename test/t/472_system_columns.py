@@ -218,6 +218,18 @@ def a_tables_own_expressions_cannot_use_system_columns(c):
 
 
 @test
+def a_trigger_sees_the_xmin_of_a_moved_row(c):
+    c.execute(1, "CREATE TABLE moved AS SELECT generate_series(1, 8) id;"
+              "SELECT nodedb.create_distributed_table('moved', 'id', 4)")
+    c.execute(1, """
+        CREATE FUNCTION check_xmin() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN
+            ASSERT NEW.xmin = (SELECT xmin FROM moved WHERE id = NEW.id); RETURN NULL; END';
+        CREATE TRIGGER t AFTER UPDATE ON moved FOR EACH ROW EXECUTE FUNCTION check_xmin()""")
+    for node in c:
+        equal(len(c.execute(node, "UPDATE moved SET id = id + 100 RETURNING id")), 8)
+
+
+@test
 def a_fixed_number_of_rows_is_not_sampled_from_each_shard(c):
     sample = "SELECT * FROM item TABLESAMPLE system_rows(1)"
     refuse(c, "CREATE EXTENSION tsm_system_rows;" + sample,

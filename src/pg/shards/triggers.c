@@ -14,6 +14,8 @@
 #include "shard_tree.h"
 #include "state/replica/fetched_rows.h"
 
+#include "access/genam.h"
+#include "access/table.h"
 #include "access/tableam.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_language.h"
@@ -24,6 +26,7 @@
 #include "executor/execPartition.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/partcache.h"
@@ -125,6 +128,7 @@ static void identify_moved_row(HeapTuple row, FetchedRow fetched, Oid table)
 		return;
 	row->t_self = fetched.tid;
 	row->t_tableOid = fetched.relid;
+	row->t_data->t_choice.t_heap = fetched.transactions;
 	(void) show_row(row, fetched.relid, table, row);
 }
 
@@ -360,22 +364,29 @@ void shard_triggers_guard_moves(PlanState *state)
 
 /* ---- COPY FROM ---- */
 
+/* The relation cannot be opened, because COPY locks only the partitions that it uses. */
 static bool has_own_trigger_after_insert(Oid relid)
 {
-	Relation rel = RelationIdGetRelation(relid); /* COPY locks only the partitions that it uses */
+	Relation catalog = table_open(TriggerRelationId, AccessShareLock);
 	bool found = false;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple row;
 
-	if (rel == NULL)
-		return false;
-	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
+	ScanKeyInit(&key, Anum_pg_trigger_tgrelid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(relid));
+	scan = systable_beginscan(catalog, TriggerRelidNameIndexId, true, NULL, 1, &key);
+	while ((row = systable_getnext(scan)) != NULL)
 	{
-		const Trigger *trigger = &rel->trigdesc->triggers[i];
+		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(row);
 
-		found |= !trigger->tgisinternal && is_enabled(trigger) &&
+		found |= !trigger->tgisinternal &&
+				 is_enabled(&(Trigger){.tgenabled = trigger->tgenabled}) &&
 				 TRIGGER_TYPE_MATCHES(trigger->tgtype, TRIGGER_TYPE_ROW, TRIGGER_TYPE_AFTER,
 									  TRIGGER_TYPE_INSERT);
 	}
-	RelationClose(rel);
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
 	return found;
 }
 

@@ -135,6 +135,8 @@ bool tableam_tuple_fetch_row_version(Relation rel, ItemPointer tid, Snapshot sna
 	found = row_storage_of(rel)->tuple_fetch_row_version(rel, tid, snapshot, slot);
 	fetched_rows[0] = fetched_rows[1];
 	fetched_rows[1] = (FetchedRow) {RelationGetRelid(rel), slot->tts_tid};
+	if (found && TTS_IS_BUFFERTUPLE(slot))
+		fetched_rows[1].transactions = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_choice.t_heap;
 	if (unlikely(IsolationIsSerializable()) && found && readset_wanted(rel))
 		readset_row(rel, slot);
 	return found;

@@ -9,12 +9,13 @@
 
 #include "postgres.h"
 
-#include "storage/itemptr.h"
+#include "access/htup_details.h"
 
 typedef struct FetchedRow
 {
 	Oid relid;
 	ItemPointerData tid;
+	HeapTupleFields transactions;
 } FetchedRow;
 
 extern FetchedRow fetched_rows[2]; /* the older one is first */
