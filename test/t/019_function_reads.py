@@ -88,6 +88,39 @@ def a_large_object_that_appears_during_a_write_is_not_node_local(c):
 
 
 @test
+def the_catalogs_show_the_latest_large_objects(c):
+    for number, source in (7, "pg_largeobject_metadata WHERE oid"), (8, "pg_largeobject WHERE loid"):
+        query = f"SELECT count(*) FROM {source} = {number}"
+        equal(while_behind(c, f"SELECT lo_from_bytea({number}, 'a')",
+                           lambda s, query=query: s.value(query)), "1")
+
+
+@test
+def serializable_writes_of_different_large_objects_do_not_conflict(c):
+    c.execute(1, "SELECT lo_create(9)")
+    with c.connect(2) as session:
+        session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT lo_put(9, 0, 'a')")
+        c.execute(1, "SELECT lo_create(10)")
+        session.execute("COMMIT")
+    equal(c.value(3, "SELECT content(9)"), "a")
+
+
+@test
+def setval_ends_the_cached_ranges_of_all_nodes(c):
+    make(c, "CREATE SEQUENCE cached CACHE 10")
+    c.execute(2, "SELECT nextval('cached')")
+    with Session(c, 1, "SET nodedb.schema_wait = '10min'") as setter:
+        with paused(c, 2, "applier"):
+            setter.start("SELECT setval('cached', 5000)")
+            poll("the change", lambda: c.execute(
+                3, "SELECT 1 FROM nodedb.sequences WHERE last_value = 5000"), SECONDS)
+            equal(c.value(1, "SELECT state FROM pg_stat_activity"
+                          " WHERE query LIKE 'SELECT setval%'"), "active")
+        equal(setter.end(), "ok")
+    equal(c.value(2, "SELECT nextval('cached')"), "5001")
+
+
+@test
 def an_unrelated_commit_does_not_fail_the_first_read(c):
     def read_after(session, first):
         if first:

@@ -22,6 +22,7 @@
 #include "stop_event.h"
 #include "util/function_calls.h"
 #include "util/process_mode.h"
+#include "capture/readset.h"
 #include "capture/writeset.h"
 #include "state/member/node_properties.h"
 
@@ -121,13 +122,17 @@ static Oid index_of(Relation rel)
 static bool find_row(Relation rel, Oid object, ItemPointer tid)
 {
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+	ScanCover outer = tableam_scan_cover;
 	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple tuple;
 
 	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object));
 	scan = systable_beginscan(rel, index_of(rel), true, snapshot, 1, &key);
+	/* The caller locks the row, so SERIALIZABLE need not count this as a read of the table. */
+	tableam_scan_cover = (ScanCover){.relid = RelationGetRelid(rel)};
 	tuple = systable_getnext(scan);
+	tableam_scan_cover = outer;
 	if (HeapTupleIsValid(tuple))
 		*tid = tuple->t_self;
 	systable_endscan(scan);

@@ -13,6 +13,7 @@
 #include "state/member/damage.h"
 #include "util/function_calls.h"
 #include "util/sequence_use.h"
+#include "wait.h"
 
 #include "commands/sequence.h"
 #include "fmgr.h"
@@ -228,6 +229,8 @@ set_value(Oid sequence, int64 value, bool called)
 			return DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));
 		if (ordered_applies(info))
 			ordered_after_set(info);
+		else if (nodedb_schema_wait > 0)	/* each node uses its old lease until it has applied the change */
+			(void) wait_shown(HOLDER_GROUP, nodedb_watermark(HOLDER_GROUP), nodedb_schema_wait);
 	}
 	info->lookups++;			/* ends the running statement's batch */
 	if (called)

@@ -50,6 +50,8 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_language.h"
+#include "catalog/pg_largeobject.h"
+#include "catalog/pg_largeobject_metadata.h"
 #include "catalog/pg_proc.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
@@ -117,6 +119,14 @@ is_replicated_matview(const RangeTblEntry *rte)
 	return rte->relkind == RELKIND_MATVIEW && nodedb_pg_class(rte->relid, &form) && form.relam == nodedb_am_oid();
 }
 
+/* These catalogs change without a schema change. A node that has stopped applying can still list its own large objects. */
+static bool
+holds_large_objects(const RangeTblEntry *rte)
+{
+	return (rte->relid == LargeObjectMetadataRelationId || rte->relid == LargeObjectRelationId) && MyBackendType == B_BACKEND &&
+		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
+}
+
 /* And the data groups that it reads from, apart from those of the partitions that are not in `scanned`, unless that is NULL. */
 static Reads
 tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
@@ -134,7 +144,7 @@ tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
 			continue;
 		if (reads == READS_NOTHING)
 			reads = READS_LOCALLY;
-		if (is_replicated_matview(rte))
+		if (is_replicated_matview(rte) || holds_large_objects(rte))
 		{
 			reads = READS_DISTRIBUTED;
 			groups->some = bms_add_member(groups->some, PLACEMENT_DEFAULT);
