@@ -226,7 +226,8 @@ def a_trigger_sees_the_xmin_of_a_moved_row(c):
             ASSERT NEW.xmin = (SELECT xmin FROM moved WHERE id = NEW.id); RETURN NULL; END';
         CREATE TRIGGER t AFTER UPDATE ON moved FOR EACH ROW EXECUTE FUNCTION check_xmin()""")
     for node in c:
-        equal(len(c.execute(node, "UPDATE moved SET id = id + 100 RETURNING id")), 8)
+        equal(len(c.execute(node, "SET nodedb.scope = database;"  # allows comparisons of xmin
+                            "UPDATE moved SET id = id + 100 RETURNING id")), 8)
 
 
 @test

@@ -129,6 +129,7 @@ static void identify_moved_row(HeapTuple row, FetchedRow fetched, Oid table)
 	row->t_self = fetched.tid;
 	row->t_tableOid = fetched.relid;
 	row->t_data->t_choice.t_heap = fetched.transactions;
+	row->t_data->t_infomask &= ~HEAP_XACT_MASK; /* it is no composite datum anymore */
 	(void) show_row(row, fetched.relid, table, row);
 }
 
