@@ -52,6 +52,18 @@ def migrate(c, node, take, free, told):
 
 
 @test
+def a_rollback_has_released_its_locks_on_all_nodes(c):
+    with c.connect(1) as one, c.connect(2) as two:
+        for first, end in itertools.product(("SELECT", "SELECT pg_advisory_lock(pg_backend_pid())"),
+                                            ("ROLLBACK", "ROLLBACK TO s")):
+            for holder, other in [(one, two), (two, one)] * 15:
+                holder.execute(f"{first}; BEGIN; SAVEPOINT s; SELECT pg_advisory_xact_lock(-77)")
+                holder.execute(end)
+                equal(other.value("SELECT pg_try_advisory_xact_lock(-77)"), "t", end)
+                holder.execute("ROLLBACK; SELECT pg_advisory_unlock_all()")
+
+
+@test
 def two_migrations_at_once(c):
     make(c, "CREATE TABLE schema_version (version int)")
     tools = {

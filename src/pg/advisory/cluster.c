@@ -38,6 +38,8 @@
 /* How often a queued session checks again for holders on this node. */
 #define RECHECK_MS 1000
 #define SICK_POLL_MS 50
+/* This flag distinguishes a CANCEL from an asynchronous one. */
+#define AWAITED_END 1
 
 typedef struct Session
 {
@@ -304,7 +306,7 @@ static bool end_session(const Session *s, bool *lost)
 {
 	NdBuf request;
 
-	encode_session_end(&request, s, 1); /* the flag distinguishes it from an asynchronous CANCEL */
+	encode_session_end(&request, s, AWAITED_END);
 	return propose_and_wait(ENTRY_CANCEL, &request, lost);
 }
 
@@ -329,22 +331,15 @@ Release cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 {
 	volatile Release result = RELEASE_PENDING;
 
-	if (!wait)
-	{
-		release_async(locks, n, others);
-		return RELEASE_PENDING;
-	}
 	PG_TRY();
 	{
+		EntryKind kind = others ? ENTRY_RESERVE : ENTRY_CANCEL;
 		NdBuf request;
 		bool done;
 		bool was_lost = false;
 
 		if (others)
-		{
 			encode_request(&request, locks, n, ENTRY_LOCK_FREE);
-			done = propose_and_wait(ENTRY_RESERVE, &request, &was_lost);
-		}
 		else
 		{
 			/*
@@ -353,8 +348,11 @@ Release cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 			 * would cancel it as an orphan.
 			 */
 			lock_sessions_set(mine.id.counter, false);
-			done = end_session(&mine, &was_lost);
+			encode_session_end(&request, &mine, AWAITED_END);
 		}
+		/* Even an abort waits briefly, because the client may next try the lock on another node. */
+		done = wait ? propose_and_wait(kind, &request, &was_lost)
+					: commit_ask_in_abort(kind, NODE_LOCK_GROUP, &request);
 		if (done)
 			result = was_lost ? RELEASE_LOST : RELEASE_DONE;
 		if (!done)

@@ -7,8 +7,8 @@
  * node-local locks, and it is what pg_locks shows.
  *
  * A transaction-level lock is released by the transaction's log entry, so the release and the
- * changes take effect together. A transaction without an entry releases it before the commit. After
- * an abort it is released asynchronously.
+ * changes take effect together. A transaction without an entry releases it before the commit. An
+ * abort waits only briefly for the release, which then continues asynchronously.
  *
  * Invariant: the hash table contains the locks that the log has granted to this session and whose
  * release has not been requested.

@@ -587,7 +587,7 @@ session_reserve_waited(void)
  * for (SLOT_ABANDONED) is a CANCEL, whatever it holds.
  */
 static bool
-tell(NdGroupId group, NdBuf *request, SlotState state)
+tell(EntryKind kind, NdGroupId group, NdBuf *request, SlotState state)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 	int			tries = 0;
@@ -608,7 +608,7 @@ tell(NdGroupId group, NdBuf *request, SlotState state)
 	{
 		memcpy(request_buffer_reserve(slot, request->len), request->data, request->len);
 		slot->group = group;
-		slot->kind = ENTRY_CANCEL;
+		slot->kind = kind;
 		slot->timeout_ms = 60000;
 		slot->len = request->len;
 		tx.request = (pg_atomic_read_u64(&slot->word) >> 8) + 1;
@@ -635,7 +635,7 @@ propose_cancel(NdGroupId group, SlotState state)
 	if (entry_encode_header(&header, ENTRY_CANCEL, state == SLOT_SUBMITTED ? awaited_cancel_flags() : 0, commit_txn_id(), in_group[group].first_base,
 							NULL, 0, NULL, 0) != ND_OK)
 		header.failed = true;
-	return tell(group, &header, state);
+	return tell(ENTRY_CANCEL, group, &header, state);
 }
 
 /*
@@ -667,15 +667,13 @@ abandon(void)
 	}
 }
 
-/* True: the log has the CANCEL. Raises no error and serves no interrupt, but stops waiting for one. */
+/* True: the log has the request. Raises no error and serves no interrupt, but stops waiting for one. */
 static bool
-cancel_until(NdGroupId group, TimestampTz end)
+is_granted_by(TimestampTz end)
 {
 	NodedbSlot *slot = nodedb_my_slot();
-	SlotState	state = SLOT_SUBMITTED;
+	SlotState	state;
 
-	if (GetCurrentTimestamp() >= end || !propose_cancel(group, state))
-		return false;
 	for (;;)
 	{
 		long		left = TimestampDifferenceMilliseconds(GetCurrentTimestamp(), end);
@@ -691,6 +689,15 @@ cancel_until(NdGroupId group, TimestampTz end)
 	return state == SLOT_GRANTED;
 }
 
+/* Returns 0 if the end of this transaction must not wait. */
+static TimestampTz
+release_deadline(void)
+{
+	if (tx.outcome_open || proc_exit_inprogress || session_is_doomed())
+		return 0;
+	return TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout / CANCEL_WAIT_SHARE);
+}
+
 /*
  * Put a CANCEL of this id into the logs that have something of it: it frees reservations and chunks, and no later TXN or MARKER of the id can commit there. Right
  * also while the outcome is open: the first of them in the log wins.
@@ -702,14 +709,12 @@ cancel_until(NdGroupId group, TimestampTz end)
 static void
 give_up_id(void)
 {
-	TimestampTz end = 0;
+	TimestampTz end = tx.in_logs > 0 ? release_deadline() : 0;
 
-	if (tx.in_logs > 0 && !tx.outcome_open && !proc_exit_inprogress && !session_is_doomed())
-		end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout / CANCEL_WAIT_SHARE);
 	for (NdGroupId g = 1; tx.in_logs > 0 && g < nodedb_shared->max_groups; g++)
 		if (in_group[g].in_log)
 		{
-			if (!in_group[g].owns || !cancel_until(g, end))
+			if (!in_group[g].owns || GetCurrentTimestamp() >= end || !propose_cancel(g, SLOT_SUBMITTED) || !is_granted_by(end))
 				(void) propose_cancel(g, SLOT_ABANDONED);
 			leave_log(g);
 		}
@@ -727,7 +732,22 @@ commit_tell(NdGroupId group, NdBuf *request)
 {
 	if (tx.request != 0)
 		abandon();
-	(void) tell(group, request, SLOT_ABANDONED);
+	(void) tell(ENTRY_CANCEL, group, request, SLOT_ABANDONED);
+}
+
+bool
+commit_ask_in_abort(EntryKind kind, NdGroupId group, NdBuf *request)
+{
+	TimestampTz end = release_deadline();
+
+	if (end == 0)
+	{
+		nd_buf_free(request);
+		return false;
+	}
+	if (tx.request != 0)
+		abandon();
+	return tell(kind, group, request, SLOT_SUBMITTED) && is_granted_by(end);
 }
 
 /* The transaction continues under another id. */

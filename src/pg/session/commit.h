@@ -68,6 +68,7 @@ extern const CommitLocks *commit_locks;
 /* For requests under another id than the transaction's. */
 extern TxnId commit_new_id(void);
 extern void commit_ask(EntryKind kind, NdGroupId group, NdBuf *request);	/* the answer comes into the slot. Frees the request */
+extern bool commit_ask_in_abort(EntryKind kind, NdGroupId group, NdBuf *request);	/* waits briefly, and raises no error. True: granted. Frees the request */
 extern void commit_tell(NdGroupId group, NdBuf *request);	/* nobody waits, nothing raises an error: it is proposed until it is in the log. Likewise */
 extern void commit_raise_failed(NdStatus reason);	/* without effect, as nodedb.commit_timeout was over, for instance */
 
