@@ -101,6 +101,10 @@ def from_current_means_this_session(c):
     same_roles(c)
     equal(c.value(1, "SELECT setconfig FROM pg_db_role_setting WHERE setrole = 'app'::regrole"),
           '{"search_path=x, \\"Y z\\"",work_mem=7MB}')
+    c.execute(2, "SELECT set_config('search_path', 'MyApp', false);"
+              "ALTER ROLE app SET search_path FROM CURRENT")
+    equal(c.value(1, "SELECT setconfig[1] FROM pg_db_role_setting WHERE setrole = 'app'::regrole"),
+          "search_path=myapp")
     give(c, 3, "DROP ROLE app")
 
 

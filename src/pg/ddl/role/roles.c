@@ -330,6 +330,8 @@ void ddl_roles_keep(DropRoleStmt *stmt)
 static void append_value(StringInfo out, const char *name)
 {
 	char *value = GetConfigOptionByName(name, NULL, false);
+	bool has_identifiers =
+		pg_strcasecmp(name, "search_path") == 0 || pg_strcasecmp(name, "temp_tablespaces") == 0;
 	List *elements;
 	ListCell *lc;
 
@@ -338,7 +340,7 @@ static void append_value(StringInfo out, const char *name)
 		appendStringInfoString(out, quote_literal_cstr(value));
 		return;
 	}
-	if (!SplitGUCList(value, ',', &elements))
+	if (!(has_identifiers ? SplitIdentifierString : SplitGUCList)(value, ',', &elements))
 		elog(ERROR, "nodedb: setting \"%s\" holds no list", name);
 	foreach (lc, elements)
 		appendStringInfo(out, "%s%s", lc == list_head(elements) ? "" : ", ",
