@@ -89,8 +89,8 @@ def a_large_object_that_appears_during_a_write_is_not_node_local(c):
 
 @test
 def the_catalogs_show_the_latest_large_objects(c):
-    for number, source in (7, "pg_largeobject_metadata WHERE oid"), (8, "pg_largeobject WHERE loid"):
-        query = f"SELECT count(*) FROM {source} = {number}"
+    for number, rows in (7, "pg_largeobject_metadata WHERE oid"), (8, "pg_largeobject WHERE loid"):
+        query = f"SELECT count(*) FROM {rows} = {number}"
         equal(while_behind(c, f"SELECT lo_from_bytea({number}, 'a')",
                            lambda s, query=query: s.value(query)), "1")
 
@@ -103,6 +103,26 @@ def serializable_writes_of_different_large_objects_do_not_conflict(c):
         c.execute(1, "SELECT lo_create(10)")
         session.execute("COMMIT")
     equal(c.value(3, "SELECT content(9)"), "a")
+
+
+@test
+def a_large_object_has_the_same_owner_on_all_nodes(c):
+    make(c, "CREATE ROLE uploader")
+    for number, command in enumerate(("DROP OWNED BY uploader",
+                                      "REASSIGN OWNED BY uploader TO postgres"), 11):
+        with c.connect(2) as admin, Session(c, 1, "SET ROLE uploader") as user:
+            admin.execute("BEGIN;" + command)
+            user.start(f"SELECT lo_create({number})")
+            poll("a result or a wait", lambda: not user.busy() or local(
+                c, 1, "SELECT 1 FROM pg_locks WHERE NOT granted"), SECONDS)
+            admin.execute("COMMIT")
+            equal(user.end(), "ok")
+        equal([c.execute(node, "SELECT lomowner::regrole FROM pg_largeobject_metadata"
+                         " WHERE oid = $1", number) for node in c], [[("uploader",)]] * 3)
+    with c.connect(1) as session:
+        session.execute("BEGIN; SET ROLE uploader; SELECT lo_create(13)")
+        c.execute(2, "ALTER ROLE uploader RENAME TO renamed")
+        fails("40001", session.execute, "COMMIT")
 
 
 @test

@@ -19,6 +19,7 @@
 #include "read_locks.h"
 
 #include "capture/writeset.h"
+#include "locks/tables.h"
 #include "scope.h"
 #include "shard_tree.h"
 #include "state/member/cluster_version.h"
@@ -250,4 +251,18 @@ void grant_locks_record(Node *stmt)
 			writeset_relation_lock(lock->relid, lock->mode);
 	}
 	list_free_deep(locks);
+}
+
+void grant_locks_freeze_large_objects(Node *stmt)
+{
+	Oid table;
+
+	if (!IsA(stmt, DropOwnedStmt) && !IsA(stmt, ReassignOwnedStmt))
+		return;
+	table = get_relname_relid("large_objects", nodedb_schema_oid());
+	if (!OidIsValid(table) || !cluster_runs_0_7())
+		return;
+	if (!table_locks_exclude_writers(table, ExclusiveLock, TABLE_LOCK_QUEUE))
+		LockRelationOid(table, ExclusiveLock);
+	writeset_relation_lock(table, ExclusiveLock);
 }

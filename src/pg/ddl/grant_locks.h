@@ -17,4 +17,7 @@ extern void grant_locks_record(Node *stmt);
 /* Add the conflicting key, for a locked relation whose row TRUNCATE or REFRESH is going to update. */
 extern void grant_locks_exclude(Oid relid);
 
+/* DROP OWNED and REASSIGN OWNED must find the same large objects on all nodes. */
+extern void grant_locks_freeze_large_objects(Node *stmt);
+
 #endif

@@ -251,6 +251,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		text = ddl_hash_password(c->stmt, text);
 	}
 	grant_locks_record(c->stmt);
+	grant_locks_freeze_large_objects(c->stmt);
 	/* Queries of the command see what the reservation waited for. */
 	if (own_snapshot)
 		event_triggers_push_new_snapshot();

@@ -314,7 +314,7 @@ static Oid prepare_creation(Oid requested)
 static void capture_creation(Oid object)
 {
 	insert_row(object);
-	largeobject_capture(LO_CREATED, object, 0, NULL, 0, GetUserNameFromId(GetUserId(), false));
+	largeobject_capture(LO_CREATED, object, 0, NULL, 0, largeobject_role_name(GetUserId()));
 }
 
 static Oid create_object(Oid object)

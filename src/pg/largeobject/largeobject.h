@@ -50,4 +50,7 @@ extern Datum largeobject_call(PGFunction function, Datum first, Datum second, Da
 extern bool largeobject_replay(Relation rel, TupleTableSlot **slots, int n);
 extern void largeobject_set_rights(Oid object, char *data, Size len, bool has_acl);
 
+/* The name of a role for a captured change. If the role loses it, the commit fails with 40001. */
+extern const char *largeobject_role_name(Oid role);
+
 #endif

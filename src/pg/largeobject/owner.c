@@ -7,7 +7,9 @@
  */
 #include "largeobject.h"
 
+#include "capture/value_names.h"
 #include "hooks.h"
+#include "state/member/cluster_version.h"
 #include "session/read_function.h"
 #include "nodedb.h"
 
@@ -27,6 +29,7 @@
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/syscache.h"
 
 static HeapTuple fetch_metadata(Relation rel, Oid object)
 {
@@ -66,6 +69,16 @@ static void put_string(StringInfo buf, char kind, const char *text)
 	appendBinaryStringInfo(buf, text, (int) strlen(text) + 1);
 }
 
+const char *largeobject_role_name(Oid role)
+{
+	HeapTuple row = SearchSysCacheCopy1(AUTHOID, ObjectIdGetDatum(role));
+
+	if (row == NULL || !cluster_runs_0_7())
+		return GetUserNameFromId(role, false);
+	value_names_use_object(value_objects_catalog(AuthIdRelationId), role, row, false);
+	return NameStr(((Form_pg_authid) GETSTRUCT(row))->rolname);
+}
+
 static void put_role(StringInfo buf, Oid role)
 {
 	if (role == BOOTSTRAP_SUPERUSERID)
@@ -73,7 +86,7 @@ static void put_role(StringInfo buf, Oid role)
 	else if (role == ACL_ID_PUBLIC)
 		put_string(buf, 'p', "");
 	else
-		put_string(buf, 'r', GetUserNameFromId(role, false));
+		put_string(buf, 'r', largeobject_role_name(role));
 }
 
 static void capture_rights(Oid object)
