@@ -20,6 +20,7 @@
 #include "state/replica/restore_point.h"
 #include "sequence/sequence.h"
 #include "state/commit/wal_mark.h"
+#include "util/short_header.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"
@@ -294,7 +295,7 @@ static Datum wire_datum(ApplyTable *table, ApplyColumn *column, const WireValue 
 	check_form(table, &column->column, value);
 	if (value->form == VALUE_COMPRESSED)
 		return compressed_decode(att, value->data, value->len);
-	return compressed_again(att, value_decode(&column->column.type, value->form, value->data, value->len), value->text_method);
+	return short_header_restore(att, compressed_again(att, value_decode(&column->column.type, value->form, value->data, value->len), value->text_method));
 }
 
 void apply_fill_slot(ApplyTable *table, TupleTableSlot *slot, const WireValue *tuple, TupleTableSlot *base)

@@ -83,8 +83,8 @@ bool compressed_encode(StoredRow *row, AttrNumber attnum, bool indexed, Datum va
 	struct varlena *stored = (struct varlena *) DatumGetPointer(value);
 	uint32 raw_len;
 
-	/* Heap expands an out-of-line value for such a column. */
-	if (VARATT_IS_EXTERNAL(stored) && !indexed &&
+	/* Heap expands an out-of-line value for such a column. A branch receives it inline. */
+	if (VARATT_IS_EXTERNAL(stored) && !indexed && !row_storage_is_remote(row->rel) &&
 		TupleDescAttr(RelationGetDescr(row->rel), attnum - 1)->attstorage == TYPSTORAGE_PLAIN)
 		return false;
 	/* Reading a TOAST table needs a snapshot. */

@@ -236,7 +236,7 @@ typedef struct PreparedIndex
 {
 	Oid oid;
 	uint64 fingerprint;
-	bool has_states; /* the next two fields are set */
+	bool has_states; /* the next two fields can be used */
 	ExprState *predicate;
 	List *expressions;
 	ValueType *types;
@@ -456,7 +456,6 @@ static void prepare_states(PreparedIndex *index)
 
 	index->predicate = ExecPrepareQual(RelationGetIndexPredicate(rel), prepared.estate);
 	index->expressions = ExecPrepareExprList(RelationGetIndexExpressions(rel), prepared.estate);
-	index->has_states = true;
 	index_close(rel, AccessShareLock);
 	MemoryContextSwitchTo(caller);
 }
@@ -468,19 +467,20 @@ static IndexValues *evaluate_index(PreparedIndex *index, ExprContext *context)
 
 	if (!index->has_states)
 		prepare_states(index);
+	/* After an error, an SQL function would resume its aborted query. */
+	index->has_states = false;
 	result->index = index->oid;
 	result->fingerprint = index->fingerprint;
 	result->has_entry = ExecQual(index->predicate, context);
 	result->count = 0;
 	result->types = index->types;
-	if (!result->has_entry)
-		return result;
-	foreach (cell, index->expressions)
+	foreach (cell, result->has_entry ? index->expressions : NIL)
 	{
 		result->values[result->count] =
 			ExecEvalExpr(lfirst(cell), context, &result->nulls[result->count]);
 		result->count++;
 	}
+	index->has_states = true;
 	return result;
 }
 

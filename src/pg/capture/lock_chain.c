@@ -14,11 +14,13 @@
 
 #include "access/heapam.h"
 #include "access/multixact.h"
+#include "access/sysattr.h"
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "storage/procarray.h"
+#include "utils/datum.h"
 #include "utils/snapmgr.h"
 
 /* Copy the header of a version. Returns false if the version has been pruned. */
@@ -102,6 +104,70 @@ static bool lock_version(Relation rel, ItemPointerData tid)
 	return result == TM_Ok;
 }
 
+/* Follow committed and own changes. Returns false if one of them has deleted the row. */
+static bool find_current_version(Relation rel, ItemPointer tid)
+{
+	HeapTupleHeaderData header;
+
+	while (read_header(rel, *tid, &header) && !(header.t_infomask & HEAP_XMAX_INVALID) &&
+		   !HEAP_XMAX_IS_LOCKED_ONLY(header.t_infomask))
+	{
+		TransactionId updater = HeapTupleHeaderGetUpdateXid(&header);
+
+		if (!TransactionIdIsCurrentTransactionId(updater) &&
+			(TransactionIdIsInProgress(updater) || !TransactionIdDidCommit(updater)))
+			break;
+		if (ItemPointerIndicatesMovedPartitions(&header.t_ctid) ||
+			ItemPointerEquals(&header.t_ctid, tid))
+			return false;
+		*tid = header.t_ctid;
+	}
+	return true;
+}
+
+/* Compare the columns by which a lock record can name the row. */
+static bool has_same_key(Relation rel, TupleTableSlot *old, HeapTuple current)
+{
+	Bitmapset *columns = RelationGetIndexAttrBitmap(rel, INDEX_ATTR_BITMAP_IDENTITY_KEY);
+	bool is_same = true;
+
+	columns = bms_join(columns, RelationGetIndexAttrBitmap(rel, columns != NULL
+																	? INDEX_ATTR_BITMAP_PRIMARY_KEY
+																	: INDEX_ATTR_BITMAP_KEY));
+	for (int member = -1; is_same && (member = bms_next_member(columns, member)) >= 0;)
+	{
+		int number = member + FirstLowInvalidHeapAttributeNumber;
+		Form_pg_attribute column = TupleDescAttr(rel->rd_att, number - 1);
+		bool was_null;
+		bool is_null;
+		Datum was = slot_getattr(old, number, &was_null);
+		Datum is = heap_getattr(current, number, rel->rd_att, &is_null);
+
+		is_same = was_null == is_null &&
+				  (is_null || datum_image_eq(was, is, column->attbyval, column->attlen));
+	}
+	bms_free(columns);
+	return is_same;
+}
+
+/*
+ * Heap also grants the lock if this transaction has changed a newer version's key, or if an update
+ * has changed a column before it became a key. Other nodes would not find the old version's key.
+ */
+static bool names_current_version(Relation rel, TupleTableSlot *slot)
+{
+	HeapTupleData current = {.t_self = slot->tts_tid};
+	Buffer buffer;
+	bool is_same;
+
+	if (!find_current_version(rel, &current.t_self) ||
+		!heap_fetch(rel, SnapshotAny, &current, &buffer, false))
+		return false;
+	is_same = has_same_key(rel, slot, &current);
+	ReleaseBuffer(buffer);
+	return is_same;
+}
+
 bool lock_chain_complete(Relation rel, TupleTableSlot *slot)
 {
 	ItemPointerData tid = slot->tts_tid;
@@ -121,5 +187,5 @@ bool lock_chain_complete(Relation rel, TupleTableSlot *slot)
 			return false;
 		tid = missed;
 	}
-	return true;
+	return names_current_version(rel, slot);
 }

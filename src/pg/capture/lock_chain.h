@@ -13,7 +13,7 @@
  * Call this after heap has granted KEY SHARE on the version in the slot. It locks the newer
  * versions that heap missed, after waiting for the transactions that created them.
  *
- * Returns false if the row was deleted or its key was changed in spite of the lock.
+ * Returns false if the row was deleted or has another key, although heap has granted the lock.
  */
 extern bool lock_chain_complete(Relation rel, TupleTableSlot *slot);
 

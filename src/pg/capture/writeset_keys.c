@@ -84,16 +84,19 @@ static bool evaluate(KeyIndex *key, TupleDesc desc, Datum *row_values, bool *row
 	EState	   *estate = evaluator_state();
 	ExprContext *context = GetPerTupleExprContext(estate);
 	TupleTableSlot *slot = key->row;
+	bool		has_entry;
 
 	ExecClearTuple(slot);
 	memcpy(slot->tts_values, row_values, desc->natts * sizeof(Datum));
 	memcpy(slot->tts_isnull, row_nulls, desc->natts * sizeof(bool));
 	ExecStoreVirtualTuple(slot);
 	context->ecxt_scantuple = slot;
-	if (info->ii_PredicateState != NULL && !ExecQual(info->ii_PredicateState, context))
-		return false;
-	FormIndexDatum(info, slot, estate, values, nulls);
-	return true;
+	key->info = NULL;			/* after an error, an SQL function would resume its aborted query */
+	has_entry = ExecQual(info->ii_PredicateState, context);
+	if (has_entry)
+		FormIndexDatum(info, slot, estate, values, nulls);
+	key->info = info;
+	return has_entry;
 }
 
 bool keys_index_values(Relation rel, KeyIndex *key, TupleTableSlot *row, Datum *values, bool *nulls)

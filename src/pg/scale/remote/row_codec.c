@@ -11,6 +11,7 @@
 #include "util/hash_table.h"
 #include "util/relcache_callbacks.h"
 #include "util/rights.h"
+#include "util/short_header.h"
 
 #include "access/detoast.h"
 #include "access/transam.h"
@@ -312,6 +313,7 @@ void row_codec_get(const RowCodec *codec, StringInfo in, Datum *values, bool *nu
 
 		nulls[column->position] = form == VALUE_NULL;
 		if (form != VALUE_NULL)
-			values[column->position] = get_value(in, column, form);
+			values[column->position] = short_header_restore(
+				TupleDescAttr(codec->desc, column->position), get_value(in, column, form));
 	}
 }
