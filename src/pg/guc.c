@@ -394,7 +394,7 @@ static const Setting settings[] = {
 	 "acquires very many locks and runs on only one node.",
 	 ENUM_VALUE(&nodedb_advisory_locks, REACH_CLUSTER, reach_options)},
 	{"nodedb.notify", PGC_USERSET, 0,
-	 "Sets whether LISTEN and NOTIFY work across the cluster or only on this node.",
+	 "Sets whether notifications and logical decoding messages reach all nodes or only this one.",
 	 "Sending a cluster-wide notification takes as long as a commit. Use \"local\" if a program "
 	 "notifies very often and its listeners are on the same node.",
 	 ENUM_VALUE(&nodedb_notify, REACH_CLUSTER, reach_options)},

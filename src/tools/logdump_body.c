@@ -238,8 +238,7 @@ static void print_utility(NdReader *r)
 		printf("    COMMAND as %s: %s\n", role[0] != '\0' ? role : "superuser", text);
 }
 
-/* A zero byte ends the path; behind it is who wrote, but for entries of version 0.1. */
-static void print_notification(NdReader *r)
+static void print_notification(NdReader *r, const char *kind)
 {
 	const char *strings[2] = {"", ""};
 	int			lens[2] = {0, 0};
@@ -256,9 +255,10 @@ static void print_notification(NdReader *r)
 		strings[i] = (const char *) nd_read_bytes(r, (size_t) len);
 		lens[i] = (int) len;
 	}
-	printf("    NOTIFY %.*s, '%.*s'\n", lens[0], strings[0], lens[1], strings[1]);
+	printf("    %s %.*s, '%.*s'\n", kind, lens[0], strings[0], lens[1], strings[1]);
 }
 
+/* A zero byte ends the path; behind it is who wrote, but for entries of version 0.1. */
 static void print_path(NdReader *r)
 {
 	uint64_t	len = nd_read_varint(r);
@@ -309,8 +309,8 @@ void logdump_body(const uint8_t *data, size_t len)
 			print_table_lock(&r);
 		else if (op == 'Z')
 			print_empty(&r);
-		else if (op == 'N')
-			print_notification(&r);
+		else if (op == 'N' || op == 'G')
+			print_notification(&r, op == 'N' ? "NOTIFY" : "MESSAGE");
 		else if (op == 'X')
 			print_utility(&r);
 		else if (op == 'E')

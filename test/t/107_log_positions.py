@@ -171,6 +171,45 @@ class Receiver:
 
 
 @test
+def a_message_is_part_of_its_transaction_on_all_nodes(c):
+    emit = "SELECT pg_logical_emit_message(true, 'p', '%s');"
+    empty_load(c)
+    c.execute(1, "CALL nodedb.create_slot('messages', 'test_decoding')")
+    c.execute(2, emit % "alone")
+    c.execute(2, "BEGIN; INSERT INTO load VALUES (1); SAVEPOINT s;" + emit % "undone"
+              + "ROLLBACK TO s;" + emit % "between" + "INSERT INTO load VALUES (2); COMMIT")
+    c.wait_caught_up()
+    receiver = Receiver(c, 3, os.path.join(c.dir, "messages"), "messages")
+    poll("the rows", lambda: len(receiver.rows()) == 2)
+    receiver.end()
+    with open(receiver.path, encoding="utf-8") as file:
+        equal([line.split(":")[-1] for line in file.read().splitlines()
+               if line.startswith(("message", "table public."))],
+              ["alone", "null", "between", "null"])
+    c.execute(1, "SELECT nodedb.drop_slot('messages')")
+
+
+@test
+def a_slot_that_is_created_again_confirms_for_a_read_only_role(c):
+    empty_load(c)
+    for names in ["again"], ["other", "again"]:
+        poll("no slots", lambda: not any(c.execute(i, "TABLE pg_replication_slots") for i in c))
+        for name in names:
+            c.execute(1, "CALL nodedb.create_slot($1, 'test_decoding')", name)
+        confirmed = "SELECT confirmed FROM nodedb.slots WHERE name = 'again'"
+        before = c.value(1, confirmed)
+        c.execute(1, "INSERT INTO load VALUES (1)")
+        receiver = Receiver(c, 1, os.path.join(c.dir, names[0]), "again")
+        poll("a confirmation", lambda: receiver.rows() and c.value(1, confirmed) != before)
+        receiver.end()
+        with Connection(c.dsn(1) + " replication=database", 60) as consumer:
+            consumer.execute("SET default_transaction_read_only = on")
+            for name in names:
+                consumer.execute("DROP_REPLICATION_SLOT %s WAIT" % name)
+    equal(c.execute(1, "TABLE nodedb.slots"), [])
+
+
+@test
 def pg_recvlogical_goes_on_elsewhere(c):
     """What it has not confirmed comes again, in the same order; nothing is missing."""
     empty_load(c)

@@ -27,6 +27,7 @@
 #include "nodes/makefuncs.h"
 #include "state/commit/notifications.h"
 #include "storage/lmgr.h"
+#include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -382,20 +383,32 @@ static void read_empty(ApplyBody *a, NdReader *r)
 	MemoryContextSwitchTo(caller);
 }
 
+static text *read_text(NdReader *r)
+{
+	uint64 len = nd_read_varint(r);
+	const uint8 *bytes = nd_read_bytes(r, len);
+
+	if (bytes == NULL)
+		malformed("notification or message");
+	return cstring_to_text_with_len((const char *) bytes, (int) len);
+}
+
 static void read_notification(NdReader *r)
 {
-	char *strings[2];
+	char *channel = text_to_cstring(read_text(r));
 
-	for (int i = 0; i < 2; i++)
-	{
-		uint64 len = nd_read_varint(r);
-		const uint8 *bytes = nd_read_bytes(r, len);
+	notifications_collect(channel, text_to_cstring(read_text(r)));
+}
 
-		if (bytes == NULL)
-			malformed("notification");
-		strings[i] = pnstrdup((const char *) bytes, len);
-	}
-	notifications_collect(strings[0], strings[1]);
+static void read_message(ApplyBody *a, NdReader *r)
+{
+	text *prefix;
+
+	flush(a); /* earlier rows must precede it in the WAL */
+	prefix = read_text(r);
+	(void) DirectFunctionCall4(pg_logical_emit_message_bytea, BoolGetDatum(true),
+							   PointerGetDatum(prefix), PointerGetDatum(read_text(r)),
+							   BoolGetDatum(false));
 }
 
 static void read_place(ApplyTable *table, NdReader *r)
@@ -461,7 +474,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	nd_reader_init(&r, data, len);
 	op = nd_read_u8(&r);
 	if (apply_tables_are_for_move(a->open) &&
-		(op == 'L' || op == 'T' || op == 'N' || op == 'X' || op == 'Z'))
+		(op == 'L' || op == 'T' || op == 'N' || op == 'G' || op == 'X' || op == 'Z'))
 		return;
 	if (op != 'Z' && op != 'R')
 		log_truncated(a);
@@ -508,6 +521,9 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 		case 'N':
 			read_notification(&r);
 			break;
+		case 'G':
+			read_message(a, &r);
+			break;
 		case 'X':
 			run_utility(a, &r);
 			return;
@@ -520,7 +536,7 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	}
 	if (r.failed || nd_reader_left(&r) != 0)
 		malformed("invalid record length");
-	a->rows += op != 'L' && op != 'T' && op != 'N' && op != 'Z';
+	a->rows += op != 'L' && op != 'T' && op != 'N' && op != 'G' && op != 'Z';
 }
 
 /* The length of the record at this offset without its prefix, or 0 unless it has arrived whole. */

@@ -124,7 +124,7 @@ static bool scan_record(NdReader *r)
 			summary->notifies = true;
 			return true;
 		default:
-			return op == 'P' || op == 'E' || op == 'W';
+			return op == 'P' || op == 'E' || op == 'W' || op == 'G';
 	}
 }
 

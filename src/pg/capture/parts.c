@@ -305,7 +305,7 @@ static void route_record(Route *r, const char *data, Size len)
 		r->paths++;
 		return;
 	}
-	if (op == 'N')
+	if (op == 'N' || op == 'G')
 	{
 		send_record(r, 0, op, NULL, 0, data + 1, len - 1);	/* of no table: into the first part */
 		return;

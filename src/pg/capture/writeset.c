@@ -685,6 +685,14 @@ void writeset_notification(const char *channel, const char *payload)
 	record_end();
 }
 
+void writeset_message(const char *prefix, const char *content, Size len)
+{
+	record_begin('G');
+	put_bytes(prefix, strlen(prefix));
+	put_bytes(content, len);
+	record_end();
+}
+
 /* The table's number in the body. */
 static int64 announce(RelationEntry *entry, RelationInfo *info)
 {

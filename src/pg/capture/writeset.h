@@ -21,6 +21,7 @@
  *                 string name follow: the record only tells logical decoding of that partitioned table, and relno says which part has it. Since rows format 2.
  *   'X' utility:  opaque here, src/pg/ddl
  *   'N' notify:   string channel, string payload; since version 0.4, which writes it when all members read entry format 5
+ *   'G' message:  string prefix, string content: a transactional message for logical decoding. Since rows format 2.
  * Strings are varint length + bytes. A tuple is varint natts, then per column u8 form: 0 null, 1 unchanged (big value that the update did not touch),
  * 2 raw (the datum's own bytes, for pinned types without OIDs inside: fixed length or flattened varlena payload), 3 text (the type's output
  * function under pinned settings: enums, composites, reg*, extension types), followed for 2 and 3 by varint length and bytes. Dropped and generated columns: generated ones travel as values.
@@ -108,6 +109,8 @@ extern void writeset_utility(const char *data, Size len);
 
 /* Append a notification ('N'). Equal ones of a transaction are told once: PostgreSQL sees to it. */
 extern void writeset_notification(const char *channel, const char *payload);
+/* Append a message for logical decoding ('G'). */
+extern void writeset_message(const char *prefix, const char *content, Size len);
 
 /* Row changes, called by the access method after heap has done its part. */
 extern void writeset_insert(Relation rel, TupleTableSlot *slot);

@@ -35,6 +35,7 @@
 #include "miscadmin.h"
 #include "replication/decode.h"
 #include "replication/logical.h"
+#include "replication/message.h"
 #include "replication/slot.h"
 #include "replication/snapbuild.h"
 #include "replication/walsender_private.h"
@@ -92,11 +93,11 @@ uint64 entries_sent(void)
 
 XLogRecPtr entries_position(XLogRecPtr lsn)
 {
+	stream.messages += stream.current != 0;
 	if (lsn == InvalidXLogRecPtr)
 		return lsn;
 	if (stream.current == 0)
 		return position_of_log(stream.last, POSITION_END);
-	stream.messages++;
 	if (lsn >= stream.end)
 		return position_of_log(stream.current, POSITION_END);
 	if (lsn != stream.change)
@@ -325,10 +326,10 @@ static void decode_standby_record(LogicalDecodingContext *ctx, XLogRecordBuffer 
 		decode_standby(ctx, buf);
 }
 
-/* Messages from pg_logical_emit_message() are node-local, so they are not streamed. */
+/* Only transactional messages are replicated (notify/messages.c). */
 static void decode_message_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
-	if (stream.active)
+	if (stream.active && !((xl_logical_message *) XLogRecGetData(buf->record))->transactional)
 		decode_without_sending(decode_message, ctx, buf);
 	else
 		decode_message(ctx, buf);

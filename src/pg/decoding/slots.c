@@ -15,6 +15,7 @@
 #include "transaction_end.h"
 
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
@@ -67,6 +68,10 @@ void slots_confirm(uint64 entry, uint64 sent)
 	Confirmed *c = &shared->slots[ReplicationSlotIndex(MyReplicationSlot)];
 
 	SpinLockAcquire(&shared->lock);
+	/* A dropped slot may have had the same name and another index. */
+	for (int i = 0; i < max_replication_slots; i++)
+		if (namestrcmp(&shared->slots[i].slot, NameStr(MyReplicationSlot->data.name)) == 0)
+			shared->slots[i] = (Confirmed){0};
 	c->slot = MyReplicationSlot->data.name;
 	c->entry = entry;
 	c->sent = sent;
@@ -153,7 +158,12 @@ static void run_in_transaction(void (*what)(void *arg), void *arg, bool must)
 	if (decodes)
 		hold_back_vacuum(true);
 	if (begins)
+	{
+		/* The defaults of the consumer's role are not meant for nodedb's own rows. */
 		StartTransactionCommand();
+		XactReadOnly = RecoveryInProgress();
+		XactIsoLevel = XACT_READ_COMMITTED;
+	}
 	PushActiveSnapshot(GetTransactionSnapshot());
 	if (slots_exist())
 		session_internal(what, arg);

@@ -111,8 +111,12 @@ static void rewrite_position(char *at, const char *end)
 											: position_of_node(lsn, nodedb_shared->self));
 }
 
-static void rewrite_pgoutput_message(char *message, const char *end)
+static void rewrite_pgoutput_message(char *message, const char *end, XLogRecPtr lsn)
 {
+	/* A user's message repeats its LSN, after a transaction ID if it is sent before the commit. */
+	if (positions == POSITIONS_LOG && message + 2 + sizeof(lsn) <= end && message[0] == 'M')
+		rewrite_position(
+			message + 2 + (get_position(message + 2) == lsn ? 0 : sizeof(TransactionId)), end);
 	for (int i = 0; i < lengthof(messages); i++)
 	{
 		if (message >= end || message[0] != messages[i].type)
@@ -128,6 +132,7 @@ static void rewrite_pgoutput_message(char *message, const char *end)
 static void rewrite_positions(char *data, size_t len)
 {
 	const char *end = data + len;
+	XLogRecPtr lsn;
 
 	if (data[0] == 'k' && positions == POSITIONS_LOG)
 		put_position(data + 1, end, entries_progress());
@@ -135,10 +140,11 @@ static void rewrite_positions(char *data, size_t len)
 		rewrite_position(data + 1, end);
 	if (data[0] != 'w')
 		return;
+	lsn = get_position(data + 1);
 	rewrite_position(data + 1, end);
 	memcpy(data + 9, data + 1, sizeof(XLogRecPtr));
 	if (strcmp(NameStr(MyReplicationSlot->data.plugin), "pgoutput") == 0)
-		rewrite_pgoutput_message(data + HEADER, end);
+		rewrite_pgoutput_message(data + HEADER, end, lsn);
 }
 
 /* ---- starting a stream ---- */

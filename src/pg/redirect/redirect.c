@@ -56,6 +56,8 @@ extern Replacement settings_reload_conf;
 extern Replacement blocking_pids_list, blocking_pids_include;
 /* shards/listing.c */
 extern Replacement listing_index_definition, listing_partition_tree;
+/* notify/messages.c */
+extern Replacement messages_emit, messages_set_origin;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size, sizes_relation_filepath;
@@ -68,6 +70,10 @@ extern Replacement nodedb_export_snapshot;
 #define SINCE_0_4 "pg_notify"
 #define SINCE_0_6 "pg_cancel_backend"
 #define SINCE_0_7 "shard_parent_name"
+
+/* The names of these OIDs in fmgroids.h depend on the version of PostgreSQL. */
+#define F_EMIT_TEXT_MESSAGE 3577
+#define F_EMIT_BYTEA_MESSAGE 3578
 
 typedef struct Redirection
 {
@@ -135,6 +141,9 @@ static const Redirection redirections[] = {
 	{F_PG_GET_INDEXDEF_OID, listing_index_definition, SINCE_0_7},
 	{F_PG_GET_INDEXDEF_OID_INT4_BOOL, listing_index_definition, SINCE_0_7},
 	{F_PG_PARTITION_TREE, listing_partition_tree, SINCE_0_7},
+	{F_EMIT_TEXT_MESSAGE, messages_emit, SINCE_0_7},
+	{F_EMIT_BYTEA_MESSAGE, messages_emit, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, messages_set_origin, SINCE_0_7},
 };
 
 static PGFunction originals[lengthof(redirections)];
