@@ -218,6 +218,8 @@ extern bool step_take(CompareStep *s);
 
 /* range.c: whether the relation exists, stores rows, and has the same ones on all nodes. */
 extern bool range_is_comparable(Oid relid);
+/* range.c: whether it has a primary key that all nodes sort and print alike. */
+extern bool range_can_split(Relation rel);
 /* range.c: the range's table, or InvalidOid if it does not exist or is not comparable. */
 extern Oid range_table(const CompareRange *range);
 /* The same, but locks the table in ACCESS SHARE mode. Returns InvalidOid if that would wait. */

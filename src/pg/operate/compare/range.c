@@ -18,6 +18,7 @@
 #include "operate/compare/compare.h"
 
 #include "capture/content.h"
+#include "capture/writeset_internal.h"
 #include "internal.h"
 #include "state/applier/index_aside.h"
 #include "util/subtransaction.h"
@@ -51,6 +52,7 @@ typedef struct RangeScan
 	ScanKeyData bounds[2];
 	int bound_count;
 	bool objects;
+	bool can_stop; /* any row can be the end of a range */
 	Rights caller;
 	int settings;
 } RangeScan;
@@ -129,6 +131,21 @@ static uint64 object_digest(Oid object, uint64 *bytes)
 }
 
 /* ---- keys as text ---- */
+
+bool range_can_split(Relation rel)
+{
+	Relation index;
+	bool holds_oids = false;
+
+	if (!OidIsValid(pg_primary_key(rel)))
+		return false;
+	index = index_open(pg_primary_key(rel), AccessShareLock);
+	for (int i = 0; i < IndexRelationGetNumberOfKeyAttributes(index); i++)
+		holds_oids |= value_holds_oid_aliases(
+			TupleDescAttr(rel->rd_att, index->rd_index->indkey.values[i] - 1)->atttypid);
+	index_close(index, NoLock);
+	return !holds_oids;
+}
 
 static Datum key_text(const RangeScan *s)
 {
@@ -228,6 +245,7 @@ static void begin_scan(RangeScan *s, Relation rel, const CompareRange *range)
 		s->all = table_beginscan(rel, GetActiveSnapshot(), 0, NULL);
 		return;
 	}
+	s->can_stop = range_can_split(rel);
 	s->by_key = pg_index_beginscan(rel, s->index, GetActiveSnapshot(), n);
 	index_rescan(s->by_key, s->bounds, n, NULL, 0);
 }
@@ -317,7 +335,7 @@ bool range_end(Relation rel, const CompareRange *range, uint64 bytes_wanted, Dat
 	while (!more && next_row(&s))
 	{
 		(void) digest(&s, row, bytes);
-		if (s.by_key == NULL || *bytes < bytes_wanted)
+		if (!s.can_stop || *bytes < bytes_wanted)
 			continue;
 		*up_to = key_text(&s);
 		more = true;
@@ -369,7 +387,7 @@ bool range_visit(Relation rel, const CompareRange *range, uint64 bytes_max,
 		v.row = (RangeRow){.slot = s.slot, .content = content};
 		(void) subtransaction_try(digest_row, note_unreadable, &v);
 		visit(&v.row, arg);
-		stopped = s.by_key != NULL && v.bytes >= bytes_max;
+		stopped = s.can_stop && v.bytes >= bytes_max;
 		if (stopped)
 			*stopped_at = key_text(&s);
 	}

@@ -89,9 +89,8 @@ static bool is_too_large(Relation rel)
 {
 	uint64 most = (uint64) nodedb_compare_rate * 1024 * RANGE_SECONDS;
 
-	return !OidIsValid(pg_primary_key(rel)) &&
-		   (uint64) RelationGetNumberOfBlocks(rel) * BLCKSZ >
-			   Min(Max(most, KEYLESS_BYTES_MIN), KEYLESS_BYTES_MAX);
+	return !range_can_split(rel) && (uint64) RelationGetNumberOfBlocks(rel) * BLCKSZ >
+										Min(Max(most, KEYLESS_BYTES_MIN), KEYLESS_BYTES_MAX);
 }
 
 /* Set the range's upper bound. Returns false if this coordinator must skip the table. */
