@@ -39,6 +39,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
@@ -289,6 +290,18 @@ is_row_type_of_table(const ObjectAddress *object)
 	return get_rel_relkind(get_typ_typrelid(OidIsValid(element) ? element : object->objectId)) == RELKIND_RELATION;
 }
 
+/* Whether a command with nodedb.replicate_ddl = off has supplied or replaced an object of the cluster. */
+static bool
+is_repaired(const ObjectAddress *object)
+{
+	if (nodedb_replicate_ddl)
+		return false;
+	if (object->classId == ProcedureRelationId &&
+		(SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(object->objectId))->t_data->t_infomask & HEAP_UPDATED) != 0)
+		return true;
+	return stuck_now();
+}
+
 static void
 finish_node(DdlCommand *c)
 {
@@ -318,7 +331,7 @@ finish_node(DdlCommand *c)
 		else if (OidIsValid(ddl_owning_table(object)) || IsSharedRelation(object->classId) || is_row_type_of_table(object))
 			continue;
 		/* sequences of a local table, its row type: they go with it */
-		if (ddl_object_scope(object) == DDL_CLUSTER)
+		if (ddl_object_scope(object) == DDL_CLUSTER && !is_repaired(object))
 		{
 			ddl_mark_local(object);
 			CommandCounterIncrement();	/* one object may have been reported twice */

@@ -7,6 +7,7 @@
  * 2. No other server is contacted: a subscription's publisher still serves the sender.
  * 3. The sender's other databases have no content in the copy, so nothing connects to them. They
  *    are named by OID, because their names may be in any encoding.
+ * 4. No part of a replicated table, view or function is dropped with a labeled object.
  */
 #include "operate/copy/prepare.h"
 
@@ -34,6 +35,28 @@ static const char drop_local_objects[] =
 	"FOR t IN SELECT fdwname FROM pg_catalog.pg_foreign_data_wrapper w WHERE " OWN_WRAPPER "\n"
 	"LOOP EXECUTE pg_catalog.format('DROP FOREIGN DATA WRAPPER %I CASCADE', t.fdwname); END LOOP;\n"
 	"END$$" END_COMMAND;
+
+/*
+ * A repair by hand can leave the label on an object that replicated objects need (invariant 4). The
+ * search follows references, and leads from an object to its parts, such as triggers and defaults.
+ */
+static const char keep_needed_objects[] =
+	"WITH RECURSIVE needed (classid, objid) AS (\n"
+	"(SELECT tableoid, oid FROM pg_catalog.pg_class WHERE relkind IN ('r', 'm', 'v', 'p')\n"
+	"AND relpersistence = 'p' AND oid >= 16384::pg_catalog.oid\n"
+	"UNION SELECT tableoid, oid FROM pg_catalog.pg_proc WHERE oid >= 16384::pg_catalog.oid\n"
+	"EXCEPT SELECT classoid, objoid FROM pg_catalog.pg_seclabel\n"
+	"WHERE provider = 'nodedb' AND label = 'local'\n"
+	"EXCEPT SELECT classid, objid FROM pg_catalog.pg_depend WHERE deptype IN ('e', 'i'))\n"
+	"UNION SELECT step.* FROM needed n, LATERAL (\n"
+	"SELECT refclassid, refobjid FROM pg_catalog.pg_depend\n"
+	"WHERE classid = n.classid AND objid = n.objid\n"
+	"UNION ALL SELECT classid, objid FROM pg_catalog.pg_depend\n"
+	"WHERE refclassid = n.classid AND refobjid = n.objid AND deptype IN ('a', 'i')\n"
+	"AND classid <> ALL ('{pg_publication_rel,pg_publication_namespace}'::pg_catalog.regclass[])\n"
+	") step) DELETE FROM pg_catalog.pg_seclabel WHERE provider = 'nodedb' AND label = 'local'\n"
+	"AND classoid <> 'pg_catalog.pg_extension'::pg_catalog.regclass\n"
+	"AND (classoid, objoid) IN (TABLE needed)" END_COMMAND;
 
 /* An object that an earlier drop has taken with it is no longer found. */
 static const char drop_labelled_objects[] =
@@ -261,6 +284,7 @@ static void clean_database(StringInfo script, CopiedDatabase *database)
 	appendStringInfoString(script, replicated_export_ledger(database));
 	appendStringInfoString(script, drop_subscriptions);
 	appendStringInfoString(script, drop_local_objects);
+	appendStringInfoString(script, keep_needed_objects);
 	appendStringInfoString(script, drop_labelled_objects);
 	appendStringInfoString(script, delete_extension_rows);
 	appendStringInfoString(script, drop_local_large_objects);
