@@ -332,6 +332,9 @@ def clients_keep_writing_during_adoption(c):
     c.execute(1, "CREATE UNLOGGED TABLE cache (id serial PRIMARY KEY);"
                  "CREATE UNLOGGED TABLE cache_user (id int REFERENCES cache);"
                  "INSERT INTO cache DEFAULT VALUES")
+    if int(c.value(1, "SHOW server_version_num")) < 180000:
+        c.execute(1, "CREATE UNLOGGED TABLE cache_parts (id serial UNIQUE) PARTITION BY LIST (id);"
+                     "CREATE UNLOGGED TABLE cache_part PARTITION OF cache_parts DEFAULT")
     before = files(c)
     with c.connect(1, database=OTHER) as old, c.connect(1) as reader, Writers(c) as writers, \
             Session(c, 1, "SET nodedb.stop_at = 'adoption-converted'") as admin:
@@ -360,6 +363,7 @@ def clients_keep_writing_during_adoption(c):
                                " backend_type = 'client backend') FROM nodedb.health") == "t")
     equal(writers.errors, [])
     equal(files(c), before, "files of the tables")
+    equal(c.execute(1, "SELECT relname FROM pg_class WHERE relpersistence = 'u'"), [])
     for database in DATABASES:
         equal(methods(c, 1, database), [("nodedb",)])
         equal(rows(c, 1, database), writers.commits[database])

@@ -192,11 +192,21 @@ static void set_logged(Oid relid)
 							NULL, None_Receiver, NULL);
 }
 
+/* SET LOGGED ignores a partitioned table and its indexes, which have no storage. */
+static void mark_logged(Oid relid)
+{
+	LockRelationOid(relid, AccessExclusiveLock);
+	objects_execute(
+		psprintf("UPDATE pg_catalog.pg_class SET relpersistence = 'p' WHERE oid = '%u'", relid));
+}
+
 /* A logged table cannot reference an unlogged one, so referenced tables come first. */
 static void set_all_logged(Pass *pass)
 {
 	int before;
 
+	convert_relations(pass, "converting unlogged partitioned tables",
+					  "c.relpersistence = 'u' AND c.relkind IN ('p', 'I')", mark_logged);
 	do
 	{
 		before = pass->converted;

@@ -11,10 +11,12 @@
  *    leases.
  * 3. Each step can be repeated, so a new call resumes the work.
  * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
+ * 5. No index that is set aside returns to use, and a damaged table does only with `force`.
  */
 #include "operate/adoption/adoption_internal.h"
 #include "state/member/witness.h"
 
+#include "state/applier/aside_list.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "capture/global_keys.h"
@@ -36,6 +38,7 @@
 #include <unistd.h>
 
 #include "access/xact.h"
+#include "catalog/index.h"
 #include "catalog/pg_partitioned_table.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
@@ -141,7 +144,59 @@ static void refuse_partial_node(void)
 								"then receives all groups, and can leave.")));
 }
 
+/* With `force`, the administrator accepts them. */
+static void report_damaged_tables(bool force)
+{
+	if (damage_table_count() > 0)
+		ereport(
+			force ? WARNING : ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg(
+				 "this node has damaged tables, which PostgreSQL alone would not refuse to read"),
+			 errhint("See nodedb.status(). Keep another node instead, or drop the tables. To keep "
+					 "the rows that they have, use force => true.")));
+}
+
 /* ---- functions for databases_run() ---- */
+
+static List *incomplete_indexes(void)
+{
+	List *indexes = aside_list_indexes();
+	ListCell *cell;
+
+	foreach (cell, indexes)
+		if (!get_index_isvalid(lfirst_oid(cell)))
+			indexes = foreach_delete_current(indexes, cell);
+	return indexes;
+}
+
+/* The argument counts them. */
+static void invalidate_incomplete_indexes(void *arg)
+{
+	List *indexes = incomplete_indexes();
+	ListCell *cell;
+
+	foreach (cell, indexes)
+		index_set_state_flags(lfirst_oid(cell), INDEX_DROP_CLEAR_VALID);
+	*(int *) arg += list_length(indexes);
+	ForceSyncCommit();
+}
+
+static void refuse_incomplete_indexes(void *arg)
+{
+	List *indexes = incomplete_indexes();
+
+	if (indexes != NIL)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("cannot leave the cluster while index %s of database \"%s\" is set aside",
+					relation_qualified_name(linitial_oid(indexes)),
+					get_database_name(MyDatabaseId)),
+			 errdetail("PostgreSQL alone would use the incomplete index."),
+			 errhint(
+				 "Rebuild it with REINDEX, drop it, or use force => true to make it invalid.")));
+}
 
 static const GlobalKey *find_global_key(void)
 {
@@ -339,11 +394,16 @@ static void clean_databases(void)
 
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
+	int invalidated = 0;
+
 	witness_refuse();
 	damage_refuse_if_discarded();
 	state_lock("nodedb.leave_cluster()");
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
+	report_damaged_tables(PG_GETARG_BOOL(0));
+	if (!PG_GETARG_BOOL(0))
+		databases_run_in_each(refuse_incomplete_indexes, NULL, 0);
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
 		databases_run_in_each(refuse_global_keys, NULL, 0);
 	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
@@ -352,6 +412,11 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();
+	databases_run_in_each(invalidate_incomplete_indexes, &invalidated, sizeof(invalidated));
+	if (invalidated > 0)
+		ereport(WARNING,
+				(errmsg("the indexes that were set aside are now invalid"),
+				 errhint("Find them by pg_index.indisvalid, and rebuild them with REINDEX.")));
 	databases_run_in_each(subscriptions_leave, &(bool){is_last_member()}, sizeof(bool));
 	databases_run_in_each(dump_mark_remove, NULL, 0);
 	convert_databases();

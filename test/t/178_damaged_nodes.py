@@ -1,0 +1,76 @@
+#!/usr/bin/env python3
+"""Comparisons, node copies and leave_cluster() neither cause damage nor hide it."""
+from harness import Cluster, equal, fails, main, poll, setup, test
+from damage import a_round, behind_its_back
+from scenario import make, rebuild_from_copy
+
+setup(nodes=3, conf=["nodedb.compare_rate = 1GB"])
+BY_HAND = "SET nodedb.replicate_ddl = off;"
+
+
+@test
+def a_key_with_node_local_oids_is_no_difference(c):
+    c.execute(2, "CREATE TEMP TABLE uses_oids ()")
+    make(c, "CREATE TABLE gone (); CREATE TABLE audit (t regclass, id int, note text,"
+         " PRIMARY KEY (t, id))",
+         "INSERT INTO audit SELECT 'gone', generate_series(1, 1500), repeat('x', 500)",
+         "DROP TABLE gone")
+    a_round(c)
+    equal(c.execute(1, "TABLE nodedb.differences"), [])
+    make(c, "DROP TABLE audit")
+
+
+@test
+def a_copy_keeps_what_was_repaired_by_hand(c):
+    replace = "CREATE OR REPLACE FUNCTION %s(int) RETURNS bool RETURN $1 > 0;"
+    make(c, replace % "replaced", replace % "needed",
+         "CREATE TABLE checked (id int CHECK (needed(id)))")
+    for node in c:
+        c.execute(node, BY_HAND + replace % "replaced" + replace % "own")
+        # Earlier releases left this label after a replacement.
+        c.execute(node, BY_HAND + "SET allow_system_table_mods = on; INSERT INTO pg_seclabel"
+                  " VALUES ('needed'::regproc, 'pg_proc'::regclass, 0, 'nodedb', 'local')")
+    rebuild_from_copy(c, 3)
+    fails("23514", c.execute, 3, "INSERT INTO checked VALUES (-1)")
+    equal(c.value(3, "SELECT replaced(1)"), "t")
+    fails("42883", c.execute, 3, "SELECT own(1)")
+    for node in 1, 2:
+        c.execute(node, BY_HAND + "SET allow_system_table_mods = on;"
+                  "DELETE FROM pg_seclabel WHERE objoid = 'needed'::regproc")
+
+
+@test
+def an_incomplete_index_does_not_leave_the_cluster(_):
+    with Cluster(nodes=2) as c:
+        make(c, "CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+             " AS $$BEGIN RETURN $1 + current_setting('app.n')::int; END$$",
+             "CREATE TABLE t (id int); CREATE INDEX i ON t (f(id))")
+        c.servers[2].configure("nodedb.debug_fail_index_insertion = 1")
+        c.restart(2)
+        c.wait_ready()
+        c.execute(1, "SET app.n = 1; INSERT INTO t VALUES (1)")
+        poll("the mark", lambda: c.execute(2, "TABLE nodedb.set_aside_indexes"))
+        c.execute(2, "SELECT nodedb.decommission_node(1)")
+        assert "set aside" in str(fails("55000", c.execute, 2, "SELECT nodedb.leave_cluster()"))
+        c.execute(2, "SELECT nodedb.leave_cluster(force => true)")
+        equal(c.value(2, "SELECT indexrelid::regclass FROM pg_index WHERE NOT indisvalid"), "i")
+
+
+@test
+def a_damaged_table_leaves_the_cluster_only_by_force(_):
+    with Cluster(nodes=3, conf=["nodedb.stop_at = 'repair-patch'"]) as c:
+        make(c, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
+        behind_its_back(c, 3, "t", "DELETE FROM t")
+        a_round(c)
+        with c.connect(3, consistency="local") as session:
+            poll("the damage", lambda: "DAMAGED" in session.value("SELECT nodedb.status()"))
+            fails("55000", session.execute, "SELECT nodedb.decommission_node(1)")
+        c.stop(1)
+        c.stop(2)
+        with c.connect(3, consistency="local") as session:
+            poll("the departure",
+                 lambda: session.execute("SELECT nodedb.leave_cluster(force => true)"))
+            assert "damaged tables" in "".join(session.notices)
+
+
+main()
