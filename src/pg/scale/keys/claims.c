@@ -36,6 +36,7 @@
 #include "access/table.h"
 #include "miscadmin.h"
 #include "utils/datum.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -206,13 +207,20 @@ pg_noreturn static void raise_duplicate(KeySearch *search, int number)
 	index_raise_duplicate(table, index, &sought.values[at], &sought.nulls[at]);
 }
 
+typedef enum CheckTime
+{
+	CHECK_EARLY, /* the statement has WITH queries that ExecutorFinish() may still run */
+	CHECK_IMMEDIATE,
+	CHECK_ALL /* deferred keys too */
+} CheckTime;
+
 /* The searches for some claims. For each claim, `owners` has its search and `numbers` its value. */
 typedef struct Batch
 {
 	List *searches;
 	List *owners;
 	List *numbers;
-	bool is_early; /* the statement has WITH queries that ExecutorFinish() may still run */
+	CheckTime time;
 } Batch;
 
 /* If the transaction has dropped or rebuilt the key since, that command has checked all rows. */
@@ -266,9 +274,9 @@ static int search_batch(const Batch *batch, uint64 required)
 
 		if (search->hits[list_nth_int(batch->numbers, i)].count < 2)
 			continue;
-		if (state.is_committing || !key_timing_is_deferred(search->key))
+		if (batch->time == CHECK_ALL || !key_timing_is_deferred(search->key))
 		{
-			if (!batch->is_early || !search->key->is_deferrable)
+			if (batch->time != CHECK_EARLY || !search->key->is_deferrable)
 				return i;
 			state.has_postponed = true;
 		}
@@ -307,7 +315,7 @@ static void check_batch(const Batch *batch, uint64 required)
 	raise_duplicate(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
 }
 
-static void check_claims(uint64 from, bool is_early)
+static void check_claims(uint64 from, CheckTime time)
 {
 	uint64 required = lock_acquire_global_index();
 
@@ -319,7 +327,7 @@ static void check_claims(uint64 from, bool is_early)
 		MemoryContext caller = enter_scratch();
 		Batch batch = read_batch(&position);
 
-		batch.is_early = is_early;
+		batch.time = time;
 		check_batch(&batch, required);
 		leave_scratch(caller);
 	}
@@ -332,7 +340,7 @@ static void check_statement(uint64 from, bool is_early)
 	if (from >= claim_log_end())
 		return;
 	insert_batch_stop();
-	check_claims(from, is_early);
+	check_claims(from, is_early ? CHECK_EARLY : CHECK_IMMEDIATE);
 	if (from != state.checked)
 		return;
 	state.checked = claim_log_end();
@@ -349,8 +357,18 @@ void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
 		call->phase == EXECUTOR_FINISH)
 	{
 		state.has_postponed = false;
-		check_claims(0, false);
+		check_claims(0, CHECK_IMMEDIATE);
 	}
+}
+
+/* Resharding copies rows without a check, and a later search would miss two in one shard. */
+static void check_before_resharding(const CallStmt *call)
+{
+	Oid procedure = call->funcexpr->funcid;
+
+	if (get_func_namespace(procedure) == nodedb_schema_oid() &&
+		strcmp(get_func_name(procedure), "shard_table") == 0)
+		check_claims(0, CHECK_ALL);
 }
 
 void claims_utility(UtilityCall *call)
@@ -359,6 +377,8 @@ void claims_utility(UtilityCall *call)
 	NodeTag kind = nodeTag(command);
 	uint64 from = claim_log_end();
 
+	if (kind == T_CallStmt && state.has_duplicates)
+		check_before_resharding((CallStmt *) command);
 	utility_next(call);
 	if (kind == T_CopyStmt)
 		check_statement(from, false);
@@ -366,7 +386,7 @@ void claims_utility(UtilityCall *call)
 		return;
 	key_timing_set((ConstraintsSetStmt *) command);
 	if (state.has_duplicates)
-		check_claims(0, false);
+		check_claims(0, CHECK_IMMEDIATE);
 }
 
 /* ---- committing ---- */
@@ -454,7 +474,7 @@ static void prepare_commit(void)
 	if (state.checked < claim_log_end())
 	{
 		PushActiveSnapshot(GetTransactionSnapshot());
-		check_claims(state.checked, false);
+		check_claims(state.checked, CHECK_ALL);
 		PopActiveSnapshot();
 	}
 	visit_claims(&gates, certify_claim);
