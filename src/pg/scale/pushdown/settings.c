@@ -108,7 +108,7 @@ const char *fragment_settings_apply(const List *settings)
 typedef struct SettingUse
 {
 	bool may_read;
-	bool may_write;
+	Oid writer; /* a volatile function. Another one may be an inlined reader. */
 } SettingUse;
 
 static bool note_setting_use(Oid function, void *context)
@@ -119,9 +119,13 @@ static bool note_setting_use(Oid function, void *context)
 	if (function >= FirstNormalObjectId && function_is_user_code(function))
 	{
 		use->may_read |= func_volatile(function) == PROVOLATILE_STABLE;
-		use->may_write |= func_volatile(function) == PROVOLATILE_VOLATILE;
+		if (func_volatile(function) == PROVOLATILE_VOLATILE)
+		{
+			use->may_read |= OidIsValid(use->writer) && use->writer != function;
+			use->writer = function;
+		}
 	}
-	return function == F_SET_CONFIG || (use->may_read && use->may_write);
+	return function == F_SET_CONFIG || (use->may_read && OidIsValid(use->writer));
 }
 
 static bool finds_setting_change(Node *node, void *use)
