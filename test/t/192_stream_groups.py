@@ -141,6 +141,21 @@ TEXT = ("--option=include-xids=0", "--option=skip-empty-xacts=1")
 
 
 @test
+def a_message_follows_the_earlier_rows_of_all_groups(c):
+    c.execute(1, "CREATE TABLE near (); CREATE TABLE far (); SELECT nodedb.place_table('far', 3)")
+    emit = "SELECT pg_logical_emit_message(true, 'p', 'm');"
+    with c.connect(2) as reader:
+        reader.execute("SELECT pg_create_logical_replication_slot('m', 'test_decoding')")
+        c.execute(1, emit + "INSERT INTO far SELECT; INSERT INTO near SELECT;" + emit)
+        c.wait_caught_up()
+        reader.execute("CHECKPOINT")  # only flushed WAL is decoded
+        equal(reader.value("SELECT string_agg(left(data, 1), '')"
+                           " FROM pg_logical_slot_get_changes('m', NULL, NULL)"
+                           " WHERE data ~ '^(message|table public)'"), "mttm")
+        reader.execute("SELECT pg_drop_replication_slot('m')")
+
+
+@test
 def a_subscription_copies_its_table_and_changes_nodes_under_load(c):
     with plain(c, 3) as subscriber:
         publish(c, "orders", subscriber)

@@ -272,6 +272,7 @@ typedef struct Route
 	StringInfoData path;		/* the last 'P', whole */
 	uint64		paths;
 	uint64	   *path_sent;		/* of each part: which one it has */
+	uint32		highest_part;	/* that has a record so far */
 } Route;
 
 static void send_record(Route *r, uint32 part, char op, const uint8 *number, Size number_len, const char *rest, Size rest_len)
@@ -307,13 +308,15 @@ static void route_record(Route *r, const char *data, Size len)
 	}
 	if (op == 'N' || op == 'G')
 	{
-		send_record(r, 0, op, NULL, 0, data + 1, len - 1);	/* of no table: into the first part */
+		/* These have no table. Parts are applied in order, and a message must not pass an earlier row. */
+		send_record(r, op == 'N' ? 0 : r->highest_part, op, NULL, 0, data + 1, len - 1);
 		return;
 	}
 	number = nd_read_varint(&reader);
 	if (reader.failed || number >= r->n_relations)
 		elog(ERROR, "nodedb: a record of the write set names table " UINT64_FORMAT ", which is not announced", number);
 	part = r->part_of[r->groups[number]];
+	r->highest_part = Max(r->highest_part, part);
 	if (op == 'R')
 		r->numbers[number] = r->next_number[part]++;
 	else if (r->path_sent[part] != r->paths)
