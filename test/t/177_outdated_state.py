@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Old row versions, failed statements and full rows leave nothing that nodes cannot apply.
 
-Each test runs on a replicated table and on a remote one.
+Most tests run on a replicated table and on a remote one.
 """
 from harness import equal, fails, fixture, main, setup, test
 import replicas
@@ -34,6 +34,10 @@ def an_index_function_works_after_its_error(c):
             fails("22007", session.execute, "INSERT INTO t VALUES ('bad')")
             session.execute("ROLLBACK TO s; INSERT INTO t VALUES ('2020-01-02'); COMMIT")
             equal(c.value(2, "SELECT count(*) FROM t"), "2")
+            session.execute("BEGIN; DO $$BEGIN FOR i IN 1..1000 LOOP BEGIN INSERT INTO t VALUES"
+                            " ('bad'); EXCEPTION WHEN data_exception THEN END; END LOOP; END$$")
+            memory = int(session.value("SELECT sum(total_bytes) FROM pg_backend_memory_contexts"))
+            assert memory < 10e6, memory
 
 
 @test
@@ -70,6 +74,15 @@ def a_row_of_plain_columns_fits_on_all_nodes(c):
                         " EXCEPTION WHEN program_limit_exceeded THEN END'")
         outcomes.append(c.value(2, "SELECT sum(length(c)) FROM t"))
     equal(outcomes, ["8120", "308120"])  # a branch stores the long value compressed
+
+
+@test
+def resharding_does_not_hide_a_deferred_duplicate(c):
+    c.execute(1, "CREATE TABLE pending (k int, u int PRIMARY KEY DEFERRABLE INITIALLY DEFERRED)")
+    c.execute(1, "SELECT nodedb.create_distributed_table('pending', 'k', 4)")
+    for change in "change_shard_count('pending', 2)", "undistribute_table('pending')":
+        fails("23505", c.execute, 1,
+              f"BEGIN; INSERT INTO pending VALUES (1, 7), (2, 7); SELECT nodedb.{change}; COMMIT")
 
 
 main()

@@ -15,6 +15,7 @@
 #include "oid_hashes.h"
 #include "state/applier/index_notes.h"
 #include "state/replica/row_storage.h"
+#include "util/expression_memory.h"
 #include "util/relcache_callbacks.h"
 #include "util/setting_save.h"
 #include "util/subtransaction.h"
@@ -232,13 +233,18 @@ uint64 index_values_fingerprint(Relation index)
 
 /* ---- preparation, once in each transaction ---- */
 
+typedef struct IndexStates
+{
+	EState *estate; /* NULL if they are not prepared */
+	ExprState *predicate;
+	List *expressions;
+} IndexStates;
+
 typedef struct PreparedIndex
 {
 	Oid oid;
 	uint64 fingerprint;
-	bool has_states; /* the next two fields can be used */
-	ExprState *predicate;
-	List *expressions;
+	IndexStates states;
 	ValueType *types;
 	Bitmapset *inputs; /* offset by FirstLowInvalidHeapAttributeNumber */
 	bool is_compiled;  /* it calls no user code and no output function */
@@ -449,38 +455,40 @@ static bool keeps_inputs(const PreparedIndex *index, TupleTableSlot *slot, HeapT
 }
 
 /* This folds constants and checks the EXECUTE privilege, so it can fail like an evaluation. */
-static void prepare_states(PreparedIndex *index)
+static IndexStates prepare_states(const PreparedIndex *index)
 {
-	MemoryContext caller = MemoryContextSwitchTo(prepared.estate->es_query_cxt);
+	IndexStates states = {expression_memory_create()};
+	MemoryContext caller = MemoryContextSwitchTo(states.estate->es_query_cxt);
 	Relation rel = index_open(index->oid, AccessShareLock);
 
-	index->predicate = ExecPrepareQual(RelationGetIndexPredicate(rel), prepared.estate);
-	index->expressions = ExecPrepareExprList(RelationGetIndexExpressions(rel), prepared.estate);
+	states.predicate = ExecPrepareQual(RelationGetIndexPredicate(rel), states.estate);
+	states.expressions = ExecPrepareExprList(RelationGetIndexExpressions(rel), states.estate);
 	index_close(rel, AccessShareLock);
 	MemoryContextSwitchTo(caller);
+	return states;
 }
 
 static IndexValues *evaluate_index(PreparedIndex *index, ExprContext *context)
 {
+	IndexStates states = index->states.estate != NULL ? index->states : prepare_states(index);
 	IndexValues *result = palloc(sizeof(IndexValues));
 	ListCell *cell;
 
-	if (!index->has_states)
-		prepare_states(index);
-	/* After an error, an SQL function would resume its aborted query. */
-	index->has_states = false;
+	index->states.estate = NULL;
+	expression_memory_use(states.estate->es_query_cxt);
 	result->index = index->oid;
 	result->fingerprint = index->fingerprint;
-	result->has_entry = ExecQual(index->predicate, context);
+	result->has_entry = ExecQual(states.predicate, context);
 	result->count = 0;
 	result->types = index->types;
-	foreach (cell, result->has_entry ? index->expressions : NIL)
+	foreach (cell, result->has_entry ? states.expressions : NIL)
 	{
 		result->values[result->count] =
 			ExecEvalExpr(lfirst(cell), context, &result->nulls[result->count]);
 		result->count++;
 	}
-	index->has_states = true;
+	expression_memory_keep(states.estate->es_query_cxt);
+	index->states = states;
 	return result;
 }
 
@@ -524,7 +532,7 @@ static IndexValues *evaluate_for_row(PreparedIndex *index, ExprContext *context,
 		return evaluate_index(index, context);
 	if (index->is_compiled && has_large_input)
 		return NULL;
-	if (index->is_compiled && index->has_states)
+	if (index->is_compiled && index->states.estate != NULL)
 		return evaluate_index(index, context);
 	return subtransaction_try(attempt_index, index_values_error_is_own, &attempt) ? attempt.result
 																				  : NULL;

@@ -26,10 +26,12 @@
 #include "global_keys.h"
 #include "old_values.h"
 #include "range_keys.h"
+#include "util/expression_memory.h"
 
 #include "access/genam.h"
 #include "catalog/index.h"
 #include "executor/executor.h"
+#include "optimizer/optimizer.h"
 #include "utils/memutils.h"
 
 #define HASH_SEED		UINT64CONST(0x6e6f64656462)		/* "nodedb": any fixed value but 0, which some hash functions take for "32 bits" */
@@ -58,29 +60,34 @@ static EState *evaluator_state(void)
 	return evaluator.estate;
 }
 
-static IndexInfo *evaluated_index_info(KeyIndex *key, TupleDesc desc)
+/* The result's ii_Context has all states, and is in use (expression_memory.h). */
+static IndexInfo *take_index_info(KeyIndex *key, TupleDesc desc)
 {
-	if (key->info == NULL || key->info_serial != writeset_serial())
+	IndexInfo  *info = key->info;
+
+	key->info = NULL;
+	if (info == NULL || key->info_serial != writeset_serial())
 	{
-		MemoryContext old = MemoryContextSwitchTo(evaluator_state()->es_query_cxt);
+		EState	   *estate = expression_memory_create();
+		MemoryContext old = MemoryContextSwitchTo(estate->es_query_cxt);
 		Relation	index = index_open(key->indexoid, AccessShareLock);
 
-		key->info = BuildIndexInfo(index);
+		info = BuildIndexInfo(index);
 		/* A descriptor of its own: a counted reference would belong to a resource owner that a subtransaction may end. */
 		key->row = MakeSingleTupleTableSlot(CreateTupleDescCopyConstr(desc), &TTSOpsVirtual);
-		if (key->info->ii_Predicate != NIL)
-			key->info->ii_PredicateState = ExecPrepareQual(key->info->ii_Predicate, evaluator_state());
+		info->ii_PredicateState = ExecPrepareQual(info->ii_Predicate, estate);
 		key->info_serial = writeset_serial();
 		index_close(index, AccessShareLock);
 		MemoryContextSwitchTo(old);
 	}
-	return key->info;
+	expression_memory_use(info->ii_Context);
+	return info;
 }
 
 /* false: the row does not satisfy the predicate. */
 static bool evaluate(KeyIndex *key, TupleDesc desc, Datum *row_values, bool *row_nulls, Datum *values, bool *nulls)
 {
-	IndexInfo  *info = evaluated_index_info(key, desc);
+	IndexInfo  *info = take_index_info(key, desc);
 	EState	   *estate = evaluator_state();
 	ExprContext *context = GetPerTupleExprContext(estate);
 	TupleTableSlot *slot = key->row;
@@ -91,11 +98,19 @@ static bool evaluate(KeyIndex *key, TupleDesc desc, Datum *row_values, bool *row
 	memcpy(slot->tts_isnull, row_nulls, desc->natts * sizeof(bool));
 	ExecStoreVirtualTuple(slot);
 	context->ecxt_scantuple = slot;
-	key->info = NULL;			/* after an error, an SQL function would resume its aborted query */
 	has_entry = ExecQual(info->ii_PredicateState, context);
+	if (has_entry && info->ii_Expressions != NIL && info->ii_ExpressionsState == NIL)
+	{
+		MemoryContext old = MemoryContextSwitchTo(info->ii_Context);
+
+		info->ii_ExpressionsState = ExecInitExprList((List *) expression_planner((Expr *) info->ii_Expressions), NULL);
+		MemoryContextSwitchTo(old);
+	}
 	if (has_entry)
 		FormIndexDatum(info, slot, estate, values, nulls);
+	expression_memory_keep(info->ii_Context);
 	key->info = info;
+	key->row = slot;
 	return has_entry;
 }
 
