@@ -94,7 +94,8 @@ CREATE TABLE backups (stanza text COLLATE "C" PRIMARY KEY, node_id bigint NOT NU
 					  finished_at timestamptz NOT NULL, backup_count bigint NOT NULL,
 					  term bigint NOT NULL) USING nodedb;
 COMMENT ON TABLE backups IS 'The last scheduled backup in each pgBackRest stanza (internal).';
-CREATE TABLE archive_mark (complete_until timestamptz NOT NULL) USING heap;
+-- Without a key, a publication FOR ALL TABLES would prevent its updates.
+CREATE TABLE archive_mark (complete_until timestamptz PRIMARY KEY) USING heap;
 COMMENT ON TABLE archive_mark IS 'This server has all commits from before this time (internal).';
 REVOKE ALL ON backups, archive_mark FROM PUBLIC;
 GRANT SELECT ON backups TO pg_monitor;

@@ -32,7 +32,7 @@ atexit.register(shutil.rmtree, FOLDER)
 os.environ["PGBACKREST_CONFIG"] = FOLDER + "/pgbackrest.conf"
 
 setup(nodes=3, init_options="data_groups => 2",
-      conf=["archive_mode = on", "nodedb.local_settings = ''"],
+      conf=["archive_mode = on", "nodedb.local_settings = ''", "recovery_target_name = 'leftover'"],
       tidy="the nodes must have no archive command of their own")
 
 
@@ -146,6 +146,7 @@ def take_over(c, old, fail):
 
 @fixture
 def backups_are_scheduled(c):
+    c.execute(1, "CREATE PUBLICATION everything FOR ALL TABLES")
     with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
         text, = re.findall(r"```ini\n(.*?)```", page.read(), re.S)
     with open(os.environ["PGBACKREST_CONFIG"], "w") as file:

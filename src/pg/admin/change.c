@@ -9,7 +9,6 @@
 #include "admin/command.h"
 
 #include "admin/replica_moves.h"
-#include "state/member/damage.h"
 #include "state/member/health.h"
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
@@ -345,14 +344,6 @@ Datum nodedb_decommission_node(PG_FUNCTION_ARGS)
 
 	if (nodedb_shared != NULL)
 		require_other_node(node);
-	if (nodedb_shared != NULL && damage_table_count() > 0)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("a node with damaged tables cannot remove other nodes"),
-			 errdetail("It needs their rows for its repair."),
-			 errhint(
-				 "Wait for the repair, rebuild this node, or run the command on another node.")));
 	replica_moves_check_removal(node);
 	if (nodedb_shared != NULL && is_member(node) && !is_leaving(node))
 		drain(node, false, &report);

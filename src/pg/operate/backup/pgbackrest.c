@@ -36,7 +36,7 @@
 	" WHERE source = 'command line') s"                                                            \
 	" WHERE setting IS NOT NULL AND lower(name) NOT IN"                                            \
 	" ('data_directory', 'config_file', 'hba_file', 'ident_file', 'external_pid_file')"            \
-	" ORDER BY seqno"
+	" AND name !~* '^(recovery_(target|min_apply|end)|archive_cleanup)' ORDER BY seqno"
 
 char *pgbackrest_cluster_prefix(void)
 {
