@@ -192,6 +192,13 @@ def without_a_majority_nothing_is_decided(c):
 # ---- idempotency keys ----
 
 @test
+def a_repeated_insert_into_a_partitioned_table_is_recognized(c):
+	c.execute(1, "CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE parted_all PARTITION OF parted DEFAULT")
+	key = new_key()
+	equal([attempt(c, i, key, "INSERT INTO parted VALUES (1) ON CONFLICT DO NOTHING") for i in (1, 2)], ["ok", "ND001"])
+
+
+@test
 def repeated_transaction_changes_nothing(c):
 	for first in c:
 		key, before = new_key(), amount(c)

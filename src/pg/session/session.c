@@ -13,6 +13,7 @@
 #include "session.h"
 
 #include "hooks.h"
+#include "scope.h"
 #include "shmem.h"
 #include "renamed_database.h"
 #include "stale_login.h"
@@ -262,10 +263,11 @@ note_relations(QueryDesc *query)
 	{
 		RangeTblEntry *rte = list_nth_node(RangeTblEntry, plan->rtable, lfirst_int(lc) - 1);
 
-		if (rte->rtekind != RTE_RELATION || rte->relkind != RELKIND_RELATION)
-			continue;
 		/* Though it may find no row to change: the repetition of a DELETE must not look like another outcome. */
-		claims |= nodedb_relid_is_distributed(rte->relid);
+		if (rte->relkind == RELKIND_RELATION)
+			claims |= nodedb_relid_is_distributed(rte->relid);
+		else if (rte->relkind == RELKIND_PARTITIONED_TABLE && nodedb_idempotency_key[0] != '\0')
+			claims |= ddl_relation_scope(rte->relid) == DDL_CLUSTER;
 	}
 	return claims;
 }
