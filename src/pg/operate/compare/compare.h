@@ -216,6 +216,8 @@ extern StepKind step_kind(TupleTableSlot *row);
 /* Take a step in its own transaction. Returns false if the transaction failed. */
 extern bool step_take(CompareStep *s);
 
+#define RANGE_KEY_HAS_CHANGED "the primary key of \"%s\" has changed"
+
 /* range.c: whether the relation exists, stores rows, and has the same ones on all nodes. */
 extern bool range_is_comparable(Oid relid);
 /* range.c: whether it has a primary key that all nodes sort and print alike. */

@@ -14,6 +14,7 @@
 #include "state/worker/background.h"
 #include "internal.h"
 #include "util/commit_action.h"
+#include "util/subtransaction.h"
 #include "shmem.h"
 
 #include "access/relation.h"
@@ -93,6 +94,37 @@ static bool is_too_large(Relation rel)
 										Min(Max(most, KEYLESS_BYTES_MIN), KEYLESS_BYTES_MAX);
 }
 
+typedef struct EndSearch
+{
+	Relation rel;
+	CompareRange *range;
+	uint64 *bytes;
+} EndSearch;
+
+static void search_end(void *arg)
+{
+	const EndSearch *search = arg;
+	CompareRange *range = search->range;
+
+	range->has_up_to = range_end(search->rel, range, range_bytes(), &range->up_to, search->bytes);
+}
+
+/* After a schema change, the last range's bound may no longer fit. A retry would never end. */
+static bool skips_table(void *arg, const ErrorData *error)
+{
+	const CompareRange *range = ((EndSearch *) arg)->range;
+	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
+
+	if (findings_is_damage(error))
+		return false;
+	if (category != ERRCODE_DATA_EXCEPTION && category != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION &&
+		strcmp(error->message_id, RANGE_KEY_HAS_CHANGED) != 0)
+		return false;
+	ereport(LOG, (errmsg("nodedb: this comparison skips the rest of table %s.%s: %s", range->schema,
+						 range->table, error->message)));
+	return true;
+}
+
 /* Set the range's upper bound. Returns false if this coordinator must skip the table. */
 static bool find_end(CompareRange *range, uint64 *bytes)
 {
@@ -109,9 +141,8 @@ static bool find_end(CompareRange *range, uint64 *bytes)
 	rel = try_relation_open(relid, NoLock);
 	if (rel == NULL)
 		return true;
-	taken = passes_include(rel) && !is_too_large(rel);
-	if (taken)
-		range->has_up_to = range_end(rel, range, range_bytes(), &range->up_to, bytes);
+	taken = passes_include(rel) && !is_too_large(rel) &&
+			subtransaction_try(search_end, skips_table, &(EndSearch){rel, range, bytes});
 	relation_close(rel, NoLock);
 	return taken;
 }
