@@ -21,22 +21,35 @@ def a_key_with_node_local_oids_is_no_difference(c):
 
 
 @test
+def a_round_outlasts_a_change_of_the_primary_key(c):
+    make(c, "CREATE TABLE changed (tenant int, id int, PRIMARY KEY (tenant, id))")
+    a_round(c)
+    for outdated_bound in "{5}", "{5,text}":
+        c.execute(1, "UPDATE nodedb.comparison SET schema = 'public', table_name = 'changed',"
+                  " up_to = $1", outdated_bound)
+        c.execute(1, "SELECT nodedb.compare_tables()")
+        poll("the round's end", lambda: not c.value(1, "SELECT schema FROM nodedb.comparison"))
+
+
+@test
 def a_copy_keeps_what_was_repaired_by_hand(c):
     replace = "CREATE OR REPLACE FUNCTION %s(int) RETURNS bool RETURN $1 > 0;"
     make(c, replace % "replaced", replace % "needed",
          "CREATE TABLE checked (id int CHECK (needed(id)))")
     for node in c:
-        c.execute(node, BY_HAND + replace % "replaced" + replace % "own")
+        c.execute(node, BY_HAND + replace % "replaced" + replace % "own"
+                  + "CREATE POLICY own ON checked USING (own(id))")
         # Earlier releases left this label after a replacement.
         c.execute(node, BY_HAND + "SET allow_system_table_mods = on; INSERT INTO pg_seclabel"
                   " VALUES ('needed'::regproc, 'pg_proc'::regclass, 0, 'nodedb', 'local')")
-    rebuild_from_copy(c, 3)
-    fails("23514", c.execute, 3, "INSERT INTO checked VALUES (-1)")
-    equal(c.value(3, "SELECT replaced(1)"), "t")
-    fails("42883", c.execute, 3, "SELECT own(1)")
-    for node in 1, 2:
+    rebuild_from_copy(c, 1)
+    fails("23514", c.execute, 1, "INSERT INTO checked VALUES (-1)")
+    equal(c.value(1, "SELECT replaced(1)"), "t")
+    fails("42883", c.execute, 1, "SELECT own(1)")
+    for node in 2, 3:
         c.execute(node, BY_HAND + "SET allow_system_table_mods = on;"
                   "DELETE FROM pg_seclabel WHERE objoid = 'needed'::regproc")
+    make(c, "DROP TABLE checked")
 
 
 @test
@@ -64,7 +77,8 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
         a_round(c)
         with c.connect(3, consistency="local") as session:
             poll("the damage", lambda: "DAMAGED" in session.value("SELECT nodedb.status()"))
-            fails("55000", session.execute, "SELECT nodedb.decommission_node(1)")
+            session.execute("SELECT nodedb.decommission_node(2)")
+            fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
         c.stop(1)
         c.stop(2)
         with c.connect(3, consistency="local") as session:

@@ -174,10 +174,12 @@ def effect(c, table, key, told, nodes=None):
 
 
 def rebuild_from_copy(c, node):
-	"""Replace the node's server with its first node copy, and wait until the cluster is ready."""
+	"""Replace the node's server with a node copy, and wait until the cluster is ready."""
+	before = c.log(node).count("the copy is in place")		# a node may have joined with one
 	try:
 		c.execute(node, "SELECT nodedb.rebuild(discard_own => true)", consistency="local")
 	except Error as error:		# the server restarts to use the copy
 		equal(error.sqlstate in ("08006", "57P01", "57P02"), True, str(error))
+	poll("a new copy", lambda: c.log(node).count("the copy is in place") > before, 300)
 	poll("the copy", lambda: c.value(node, "SELECT timeline_id > 1 FROM pg_control_checkpoint()") == "t", 300)
 	c.wait_ready()

@@ -422,7 +422,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 		else
 		{
 			others++;
-			stopped += reason == SERVING_NOT_APPLYING;
+			stopped += reason == SERVING_NOT_APPLYING || reason == SERVING_DAMAGED;
 		}
 	}
 	LWLockRelease(s->status_lock);
@@ -430,7 +430,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot remove node %u because no other node has current tables", node),
-				 errdetail("The other data nodes are not applying commits."),
+				 errdetail("The other data nodes are damaged or are not applying commits."),
 				 errhint("Repair one of them first. See nodedb.status() on those nodes.")));
 }
 

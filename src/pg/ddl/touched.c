@@ -40,6 +40,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
@@ -294,12 +295,25 @@ is_row_type_of_table(const ObjectAddress *object)
 static bool
 is_repaired(const ObjectAddress *object)
 {
+	bool		is_replaced = false;
+
 	if (nodedb_replicate_ddl)
 		return false;
-	if (object->classId == ProcedureRelationId &&
-		(SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(object->objectId))->t_data->t_infomask & HEAP_UPDATED) != 0)
-		return true;
-	return stuck_now();
+	if (object->classId == ProcedureRelationId || object->classId == TriggerRelationId)
+	{
+		Relation	catalog = table_open(object->classId, AccessShareLock);
+
+		is_replaced = (get_catalog_object_by_oid(catalog, get_object_attnum_oid(object->classId), object->objectId)->t_data->t_infomask & HEAP_UPDATED) != 0;
+		table_close(catalog, AccessShareLock);
+	}
+	return is_replaced || stuck_now();
+}
+
+/* Such a part of a table has the table's scope. Its label keeps a node copy from preserving its functions (operate/copy/clean.c). */
+static bool
+adds_local_part(const Node *stmt)
+{
+	return IsA(stmt, CreateTrigStmt) || IsA(stmt, CreatePolicyStmt) || IsA(stmt, RuleStmt);
 }
 
 static void
@@ -328,7 +342,7 @@ finish_node(DdlCommand *c)
 				 relkind != RELKIND_PARTITIONED_TABLE && relkind != RELKIND_COMPOSITE_TYPE && relkind != RELKIND_FOREIGN_TABLE))
 				continue;		/* tables say it by their access method */
 		}
-		else if (OidIsValid(ddl_owning_table(object)) || IsSharedRelation(object->classId) || is_row_type_of_table(object))
+		else if ((OidIsValid(ddl_owning_table(object)) && !adds_local_part(c->stmt)) || IsSharedRelation(object->classId) || is_row_type_of_table(object))
 			continue;
 		/* sequences of a local table, its row type: they go with it */
 		if (ddl_object_scope(object) == DDL_CLUSTER && !is_repaired(object))

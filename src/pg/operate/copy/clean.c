@@ -38,7 +38,7 @@ static const char drop_local_objects[] =
 
 /*
  * A repair by hand can leave the label on an object that replicated objects need (invariant 4). The
- * search follows references, and leads from an object to its parts, such as triggers and defaults.
+ * search follows references, and leads from an object to its unlabeled parts, such as triggers.
  */
 static const char keep_needed_objects[] =
 	"WITH RECURSIVE needed (classid, objid) AS (\n"
@@ -54,6 +54,8 @@ static const char keep_needed_objects[] =
 	"UNION ALL SELECT classid, objid FROM pg_catalog.pg_depend\n"
 	"WHERE refclassid = n.classid AND refobjid = n.objid AND deptype IN ('a', 'i')\n"
 	"AND classid <> ALL ('{pg_publication_rel,pg_publication_namespace}'::pg_catalog.regclass[])\n"
+	"AND (deptype = 'i' OR NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel\n"
+	"WHERE objoid = objid AND classoid = classid AND provider = 'nodedb' AND label = 'local'))\n"
 	") step) DELETE FROM pg_catalog.pg_seclabel WHERE provider = 'nodedb' AND label = 'local'\n"
 	"AND classoid <> 'pg_catalog.pg_extension'::pg_catalog.regclass\n"
 	"AND (classoid, objoid) IN (TABLE needed)" END_COMMAND;
