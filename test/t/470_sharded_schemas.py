@@ -1319,4 +1319,47 @@ def time_partitions_are_sharded_under_writes_while_a_node_is_down(_):
         equal(c.value(3, "SELECT count(*) FROM log"), str(len(written)))
 
 
+@test
+def a_retyped_key_stays_the_replica_identity(c):
+    with schema(c, "identified", """CREATE TABLE k (t int NOT NULL, id int NOT NULL,
+            CONSTRAINT i UNIQUE (t, id)); ALTER TABLE k REPLICA IDENTITY USING INDEX i;
+            INSERT INTO k VALUES (1, 1), (3, 3);
+            CREATE PUBLICATION k FOR TABLE k WHERE (t > 0)""") as p:
+        fails("0A000", p.shard, "k")  # the shards would have no row filter
+        p.run("ALTER PUBLICATION k SET (publish_via_partition_root)")
+        p.shard("k")
+        p.run("ALTER TABLE k ALTER id TYPE bigint", "UPDATE k SET id = 5 RETURNING t",
+              "DROP PUBLICATION k")
+
+
+@test
+def disabled_foreign_keys_stay_disabled(c):
+    with schema(c, "disabled_keys", """CREATE TABLE a (t int PRIMARY KEY);
+            CREATE TABLE b (t int REFERENCES a ON DELETE CASCADE);
+            CREATE TABLE heir () INHERITS (b); DROP TABLE heir;
+            INSERT INTO a VALUES (1), (3); INSERT INTO b TABLE a;
+            ALTER TABLE a DISABLE TRIGGER ALL; ALTER TABLE b DISABLE TRIGGER ALL""") as p:
+        p.shard("a", "b")
+        p.run("DELETE FROM a WHERE t = 1", "INSERT INTO b VALUES (9)",
+              "ALTER TABLE a ENABLE TRIGGER ALL; ALTER TABLE b ENABLE TRIGGER ALL",
+              "DELETE FROM a", "TABLE b")
+        p.fail("23503", "INSERT INTO b VALUES (8)")
+        p.run("DROP TABLE a, b")
+
+
+@test
+def resharding_keeps_an_indexs_search_path_and_reports_dropped_checks(c):
+    function = ("CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+                " AS 'BEGIN RETURN %s($1); END';")
+    with schema(c, "pathed", function % ("g", "") + function % ("f", "g")
+                + "CREATE TABLE k AS SELECT generate_series(1, 20) t") as p:
+        if MAJOR < 17:  # later versions build indexes with a fixed path
+            p.run("CREATE INDEX ON k (f(t))")
+        p.shard("k")
+        p.sharded.execute("SET nodedb.shard_online_size = 0; ALTER TABLE k_0 ADD CHECK (t > 0)")
+        p.sharded.execute("SELECT nodedb.change_shard_count('k', 4, false)")
+        assert "k_0_t_check" in "".join(p.sharded.notices)
+        p.run("SELECT t FROM k WHERE f(t) = 3", "DROP TABLE k")
+
+
 main()

@@ -333,7 +333,7 @@ static Oid find_indexed_table(const Node *stmt)
 	return OidIsValid(relid) && is_sharded(relid) ? relid : InvalidOid;
 }
 
-/* ---- comments on indexes ---- */
+/* ---- rebuilt indexes ---- */
 
 static Oid find_retyped_table(const Node *stmt)
 {
@@ -364,6 +364,22 @@ static void remove_copied_comments(Oid relid)
 		}
 	}
 	CommandCounterIncrement();
+}
+
+/* PostgreSQL makes a rebuilt index the replica identity again only for the table itself. */
+static void restore_replica_identity(const UtilityCall *call, Oid relid)
+{
+	ListCell *index;
+
+	foreach (index, is_sharded(relid) ? ddl_shards_indexes(relid) : NIL)
+	{
+		ReplicaIdentityStmt identity = {T_ReplicaIdentityStmt, REPLICA_IDENTITY_INDEX,
+										get_rel_name(lfirst_oid(index))};
+		AlterTableCmd cmd = {T_AlterTableCmd, AT_ReplicaIdentity, .def = (Node *) &identity};
+
+		if (get_index_isreplident(lfirst_oid(index)))
+			alter_shards(call, relid, &cmd, AccessExclusiveLock);
+	}
 }
 
 void shard_commands_utility(UtilityCall *call)
@@ -397,5 +413,8 @@ void shard_commands_utility(UtilityCall *call)
 	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, AccessShareLock) : NIL)
 		rename_truncated_indexes(lfirst_oid(cell), first);
 	foreach (cell, OidIsValid(retyped) ? shard_tree_leaves(retyped) : NIL)
+	{
 		remove_copied_comments(lfirst_oid(cell));
+		restore_replica_identity(call, lfirst_oid(cell));
+	}
 }

@@ -831,6 +831,23 @@ ddl_shards_copy_pass(ShardsCopy *c)
 
 /* ---- indexes ---- */
 
+/* A sharded table's index has no file, so this returns that of a shard. */
+static Relation
+open_index_with_notes(Relation index)
+{
+	ListCell   *lc;
+
+	foreach(lc, find_inheritance_children(RelationGetRelid(index), NoLock))
+	{
+		Relation	part = index_open(lfirst_oid(lc), AccessShareLock);
+
+		if (index_notes_exist(part))
+			return part;
+		index_close(part, AccessShareLock);
+	}
+	return index_open(RelationGetRelid(index), AccessShareLock);
+}
+
 /* As in a move, the keys are computed with the settings of the index's build. The hidden table is a heap table, so nothing else writes its notes. */
 static void
 make_index(ShardsCopy *c, int shard, Relation index)
@@ -843,7 +860,8 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	Relation	built;
 	bool		may_differ;
 	Rights		before;
-	IndexNotes *notes = index_notes_read(index);
+	Relation	source = open_index_with_notes(index);
+	IndexNotes *notes = index_notes_read(source);
 	int			level = NewGUCNestLevel();
 
 	table_close(table, NoLock);
@@ -862,8 +880,9 @@ make_index(ShardsCopy *c, int shard, Relation index)
 	may_differ = index_notes_end_watch();
 	notes->has_digest = false;
 	notes->key_state = KEYS_TRUSTED;
-	if (index_notes_exist(index))
+	if (index_notes_exist(source))
 		index_notes_write(built, notes);
+	index_close(source, AccessShareLock);
 	if (may_differ)
 		index_notes_report(built);
 	index_close(built, AccessShareLock);

@@ -3,16 +3,20 @@
  */
 #include "hazards.h"
 
+#include "internal.h"
 #include "session/session.h"
 #include "shard_tree.h"
 
+#include "access/htup_details.h"
 #include "access/xlog.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_publication.h"
+#include "catalog/pg_publication_rel.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 typedef struct TriggerCheck
 {
@@ -64,6 +68,16 @@ void shard_hazards_protect_subscribers(const Sharding *wanted)
 			refuse_published_shards(wanted->relid, GetPublication(lfirst_oid(cell)));
 }
 
+/* Such a publication would lose its restrictions, which may keep data from its subscribers. */
+static bool restricts_table(const Publication *publication, Oid relid)
+{
+	HeapTuple row = SearchSysCacheCopy2(PUBLICATIONRELMAP, ObjectIdGetDatum(relid),
+										ObjectIdGetDatum(publication->oid));
+
+	return row != NULL && (!heap_attisnull(row, Anum_pg_publication_rel_prqual, NULL) ||
+						   !heap_attisnull(row, Anum_pg_publication_rel_prattrs, NULL));
+}
+
 void shard_hazards_report_publications(Oid relid, int level)
 {
 	List *all = find_publications(relid);
@@ -73,6 +87,16 @@ void shard_hazards_report_publications(Oid relid, int level)
 	{
 		const Publication *publication = GetPublication(lfirst_oid(cell));
 
+		if (!publication->pubviaroot && restricts_table(publication, relid))
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("the shards of table \"%s\" would be published with all rows and columns",
+						get_rel_name(relid)),
+				 errdetail("Publication \"%s\" has a row filter or a column list, but lacks "
+						   "publish_via_partition_root.",
+						   publication->name),
+				 errhint("Set that option with ALTER PUBLICATION.")));
 		if (!publication->pubviaroot)
 			ereport(
 				level,
@@ -106,6 +130,35 @@ static void report_triggers(void *arg)
 						   SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1),
 						   check->wanted->column),
 				 errhint("Assign the column with a default instead.")));
+}
+
+static void report_own_objects(void *arg)
+{
+	static const char query[] =
+		"SELECT pg_catalog.pg_describe_object(class, object, 0) FROM ("
+		"SELECT tableoid, oid, conrelid FROM pg_catalog.pg_constraint"
+		" WHERE conislocal AND conparentid = 0 AND contype IN ('c', 'f')"
+		" UNION ALL SELECT tableoid, oid, tgrelid FROM pg_catalog.pg_trigger"
+		" WHERE tgparentid = 0 AND NOT tgisinternal"
+		" UNION ALL SELECT c.tableoid, c.oid, indrelid FROM pg_catalog.pg_index"
+		" JOIN pg_catalog.pg_class c ON c.oid = indexrelid WHERE indisunique AND NOT relispartition"
+		") o (class, object, relid) JOIN pg_catalog.pg_inherits ON inhrelid = relid"
+		" WHERE inhparent = $1 LIMIT 1";
+	Oid relid = *(Oid *) arg;
+
+	if (internal_run(query, ARGUMENTS(ARGUMENT_OID(relid))) > 0)
+		ereport(
+			WARNING,
+			(errmsg("the constraints and triggers of single shards of table \"%s\" will be dropped",
+					get_rel_name(relid)),
+			 errdetail("One of them is %s.", internal_text(0, 1)),
+			 errhint("Create them again on the table itself.")));
+}
+
+void shard_hazards_report_dropped_objects(Oid relid)
+{
+	if (get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE)
+		session_internal(report_own_objects, &relid);
 }
 
 void shard_hazards_report(const Sharding *wanted, int level)

@@ -222,6 +222,7 @@ static bool plan_steps(void *arg)
 		if (!has_effect(step))
 			continue;
 		shard_hazards_protect_subscribers(wanted);
+		shard_hazards_report_dropped_objects(wanted->relid);
 		plan->steps = lappend(plan->steps, step);
 		if (!request->can_queue)
 			continue;

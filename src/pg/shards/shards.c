@@ -62,6 +62,7 @@
 #include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/heap.h"
+#include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_am.h"
@@ -193,7 +194,7 @@ check_relation(const Sharding *p)
 		refuse(p->relid, "The table is partitioned or a partition.", "Update extension nodedb to version 0.7.");
 	if (shard_tree_is_shard(p->relid))
 		refuse(p->relid, "The table is a shard.", "Call nodedb.change_shard_count() for its parent table.");
-	if (form.relkind == RELKIND_RELATION && !form.relispartition && (has_superclass(p->relid) || has_subclass(p->relid)))
+	if (form.relkind == RELKIND_RELATION && !form.relispartition && (has_superclass(p->relid) || find_inheritance_children(p->relid, NoLock) != NIL))
 		refuse(p->relid, "The table has inheritance parents or children.", "Remove the inheritance first, because shards are partitions.");
 }
 
@@ -524,6 +525,29 @@ hand_identity_down(Oid relid, Oid shard)
 	run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY USING INDEX %s", qualified(shard), quote_identifier(get_rel_name(index))));
 }
 
+/* PostgreSQL enables the triggers of a new partition's foreign keys, even if the table's are disabled. */
+static void
+hand_trigger_states_down(Oid shard)
+{
+	Relation	catalog = table_open(TriggerRelationId, RowExclusiveLock);
+	SysScanDesc scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId, Anum_pg_trigger_tgrelid, shard);
+	HeapTuple	tuple;
+
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		HeapTuple	copy = heap_copytuple(tuple);
+		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(copy);
+		HeapTuple	parent = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, trigger->tgparentid);
+
+		if (parent == NULL || ((Form_pg_trigger) GETSTRUCT(parent))->tgenabled == trigger->tgenabled)
+			continue;
+		trigger->tgenabled = ((Form_pg_trigger) GETSTRUCT(parent))->tgenabled;
+		CatalogTupleUpdate(catalog, &copy->t_self, copy);
+	}
+	catalog_scan_end(scan);
+	table_close(catalog, RowExclusiveLock);
+}
+
 typedef struct NewPartition
 {
 	CreateStmt *stmt;
@@ -578,6 +602,8 @@ make_partitions(const Sharding *p, const char *options, bool are_prepared)
 											layout_shard_modulus(p->n_shards, layout_base_modulus(p), i), i, options), form.relowner, are_prepared);
 		gather_keep(shards[i]);
 		shard_tree_label(shards[i], p->groups[i]);
+		if (shard_tree_is_supported())
+			hand_trigger_states_down(shards[i]);
 		CacheInvalidateRelcacheByRelid(shards[i]);
 		CommandCounterIncrement();
 		hand_identity_down(p->relid, shards[i]);
