@@ -38,7 +38,8 @@ def a_copy_keeps_what_was_repaired_by_hand(c):
          "CREATE TABLE checked (id int CHECK (needed(id)))")
     for node in c:
         c.execute(node, BY_HAND + replace % "replaced" + replace % "own"
-                  + "CREATE POLICY own ON checked USING (own(id))")
+                  + "CREATE POLICY own ON checked USING (own(id));"
+                  "CREATE RULE own AS ON INSERT TO checked DO INSTEAD NOTHING")
         # Earlier releases left this label after a replacement.
         c.execute(node, BY_HAND + "SET allow_system_table_mods = on; INSERT INTO pg_seclabel"
                   " VALUES ('needed'::regproc, 'pg_proc'::regclass, 0, 'nodedb', 'local')")
@@ -78,6 +79,10 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
         with c.connect(3, consistency="local") as session:
             poll("the damage", lambda: "DAMAGED" in session.value("SELECT nodedb.status()"))
             session.execute("SELECT nodedb.decommission_node(2)")
+            fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
+        c.restart(3)
+        with c.connect(3, consistency="local") as session:
+            poll("the members", lambda: len(session.execute("TABLE nodedb.nodes")) == 2)
             fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
         c.stop(1)
         c.stop(2)

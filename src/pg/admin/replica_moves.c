@@ -11,6 +11,7 @@
 
 #include "admin/command.h"
 #include "admin/views.h"
+#include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "ddl/ddl.h"
 #include "ddl/reserve.h"
@@ -403,8 +404,9 @@ static bool has_last_replica(NdNodeId node, NdGroupId group)
 static void refuse_removal_of_last_tables(NdNodeId node)
 {
 	const NodedbShared *s = nodedb_shared;
-	uint32 own_reason = serving_check().reason;
-	bool is_healthy = false;
+	bool is_damaged = damage_table_count() > 0; /* other reasons can hide this one */
+	uint32 own_reason = is_damaged ? SERVING_DAMAGED : serving_check().reason;
+	bool may_be_healthy = false;
 	uint32 others = 0;
 	uint32 stopped = 0;
 
@@ -418,7 +420,9 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 		if (member->witness || member->leaving)
 			continue;
 		if (member->node == node)
-			is_healthy = replica_status_is_connected(node) && serving_reason_is_healthy(reason);
+			may_be_healthy =
+				(is_damaged && node != s->self) ||
+				(replica_status_is_connected(node) && serving_reason_is_healthy(reason));
 		else
 		{
 			others++;
@@ -426,7 +430,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 		}
 	}
 	LWLockRelease(s->status_lock);
-	if (is_healthy && others > 0 && stopped == others)
+	if (may_be_healthy && others > 0 && stopped == others)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot remove node %u because no other node has current tables", node),

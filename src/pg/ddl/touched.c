@@ -309,7 +309,7 @@ is_repaired(const ObjectAddress *object)
 	return is_replaced || stuck_now();
 }
 
-/* Such a part of a table has the table's scope. Its label keeps a node copy from preserving its functions (operate/copy/clean.c). */
+/* Such a part of a table has the table's scope. Only a node copy uses its label (operate/copy/clean.c). */
 static bool
 adds_local_part(const Node *stmt)
 {

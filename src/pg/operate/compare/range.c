@@ -178,7 +178,7 @@ static void set_bound(const RangeScan *s, ScanKey bound, StrategyNumber strategy
 
 	deconstruct_array(DatumGetArrayTypeP(wanted), TEXTOID, -1, false, TYPALIGN_INT, &texts, &nulls,
 					  &n);
-	if (n != n_keys)
+	if (n != n_keys || !range_can_split(s->rel))
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg(RANGE_KEY_HAS_CHANGED, RelationGetRelationName(s->rel))));
 	for (int i = 0; i < n; i++)

@@ -105,11 +105,11 @@ extern char *own_export_objects(const CopiedDatabase *database);
 	"WHERE l.provider = 'nodedb' AND l.label = 'local' AND o.type IN ('view', 'materialized "      \
 	"view', "                                                                                      \
 	"'foreign table', 'sequence', 'function', 'procedure', 'aggregate', 'type', 'schema', "        \
-	"'publication') "                                                                              \
+	"'publication', 'trigger', 'rule') "                                                           \
 	"AND o.identity IS NOT NULL "                                                                  \
 	"AND NOT pg_catalog.starts_with(coalesce(o.schema, ''), 'pg_temp') "                           \
 	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d WHERE d.classid = l.classoid "             \
-	"AND d.objid = l.objoid AND d.deptype IN ('e', 'i'))"
+	"AND d.objid = l.objoid AND d.deptype IN ('e', 'i', 'P'))"
 
 /*
  * The rows that users have added to the heap tables of extensions: a table's name and a WHERE
