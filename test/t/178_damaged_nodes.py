@@ -43,7 +43,14 @@ def a_copy_keeps_what_was_repaired_by_hand(c):
         # Earlier releases left this label after a replacement.
         c.execute(node, BY_HAND + "SET allow_system_table_mods = on; INSERT INTO pg_seclabel"
                   " VALUES ('needed'::regproc, 'pg_proc'::regclass, 0, 'nodedb', 'local')")
+    rule = "CREATE OR REPLACE RULE %s AS ON DELETE TO checked DO INSTEAD NOTHING;"
+    make(c, rule % "corrected")
+    for node in c:
+        c.execute(node, BY_HAND + rule % "corrected" + rule % "promoted")
+    make(c, rule % "promoted")
     rebuild_from_copy(c, 1)
+    equal(c.execute(1, "SELECT rulename FROM pg_rules WHERE tablename = 'checked' ORDER BY 1"),
+          [("corrected",), ("promoted",)])
     fails("23514", c.execute, 1, "INSERT INTO checked VALUES (-1)")
     equal(c.value(1, "SELECT replaced(1)"), "t")
     fails("42883", c.execute, 1, "SELECT own(1)")
@@ -82,7 +89,6 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
             fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
         c.restart(3)
         with c.connect(3, consistency="local") as session:
-            poll("the members", lambda: len(session.execute("TABLE nodedb.nodes")) == 2)
             fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
         c.stop(1)
         c.stop(2)

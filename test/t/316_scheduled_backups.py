@@ -146,7 +146,6 @@ def take_over(c, old, fail):
 
 @fixture
 def backups_are_scheduled(c):
-    c.execute(1, "CREATE PUBLICATION everything FOR ALL TABLES")
     with open(os.path.join(manual.ROOT, "docs/backup.md"), encoding="utf-8") as page:
         text, = re.findall(r"```ini\n(.*?)```", page.read(), re.S)
     with open(os.environ["PGBACKREST_CONFIG"], "w") as file:
@@ -185,6 +184,13 @@ def times_before_and_after_a_takeover_are_restored(c):
 
 
 @test
+def a_publication_of_all_tables_does_not_stop_the_mark(c):
+    c.execute(1, "CREATE PUBLICATION everything FOR ALL TABLES")
+    marked_time(c, backed_up(c))
+    c.execute(1, "DROP PUBLICATION everything")
+
+
+@test
 def impossible_requests_are_refused(c):
     backed_up(c)
     for typed in ("2020-01-01T02:00+02:00", " 2020-01-01 00:00:00 UTC", "2020-01-01T00:00:00.0Z"):
@@ -206,6 +212,7 @@ def a_standby_becomes_a_cluster(c):
         shell(example("fast -R", places))
         shell(re.sub("(?m)^re.*\n", "", example("recovery_target_name", places)))
         server.configure(CONF + NODEDB_CONF)
+        server.configure("recovery_target_name = ''")  # setup() has planted one for the restores
         server.start()
         c.execute(1, "INSERT INTO nodedb.runner_terms"
                      " VALUES ('old work', 1, 1, now(), nodedb.show_cluster_id())")

@@ -1329,7 +1329,11 @@ def a_retyped_key_stays_the_replica_identity(c):
         p.run("ALTER PUBLICATION k SET (publish_via_partition_root)")
         p.shard("k")
         p.run("ALTER TABLE k ALTER id TYPE bigint", "UPDATE k SET id = 5 RETURNING t",
-              "DROP PUBLICATION k")
+              "CREATE TABLE root (t int, d int) PARTITION BY LIST (d);"
+              "CREATE TABLE leaf PARTITION OF root DEFAULT;"
+              "CREATE PUBLICATION leaf FOR TABLE leaf (t)")
+        fails("0A000", p.shard, "root")
+        p.run("DROP PUBLICATION k, leaf")
 
 
 @test

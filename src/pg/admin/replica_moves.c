@@ -409,6 +409,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 	bool may_be_healthy = false;
 	uint32 others = 0;
 	uint32 stopped = 0;
+	bool is_unknown = is_damaged && s->n_members == 0; /* the raft worker has not started */
 
 	LWLockAcquire(s->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < s->n_members; i++)
@@ -430,7 +431,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 		}
 	}
 	LWLockRelease(s->status_lock);
-	if (may_be_healthy && others > 0 && stopped == others)
+	if (is_unknown || (may_be_healthy && others > 0 && stopped == others))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot remove node %u because no other node has current tables", node),

@@ -40,6 +40,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_rewrite.h"
 #include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
@@ -113,7 +114,11 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
 		names_note_created(classid, objid);
 	if (access == OAT_POST_CREATE && (apply_active || ddl_is_running()) && !creating_extension)
+	{
 		ddl_mark_replicated(&(ObjectAddress) {classid, objid, 0});
+		if (classid == TriggerRelationId || classid == RewriteRelationId)	/* it may replace a local one */
+			ddl_unmark_local(&(ObjectAddress) {classid, objid, 0});
+	}
 	if (classid == RelationRelationId && subid == 0)
 		index_unshared_object_access(access, objid);
 	if (access == OAT_FUNCTION_EXECUTE)
@@ -299,7 +304,7 @@ is_repaired(const ObjectAddress *object)
 
 	if (nodedb_replicate_ddl)
 		return false;
-	if (object->classId == ProcedureRelationId || object->classId == TriggerRelationId)
+	if (object->classId == ProcedureRelationId || object->classId == TriggerRelationId || object->classId == RewriteRelationId)
 	{
 		Relation	catalog = table_open(object->classId, AccessShareLock);
 

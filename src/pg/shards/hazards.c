@@ -78,6 +78,16 @@ static bool restricts_table(const Publication *publication, Oid relid)
 						   !heap_attisnull(row, Anum_pg_publication_rel_prattrs, NULL));
 }
 
+static bool restricts_leaf(const Publication *publication, Oid relid)
+{
+	ListCell *cell;
+
+	foreach (cell, shard_tree_leaves(relid))
+		if (restricts_table(publication, lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
 void shard_hazards_report_publications(Oid relid, int level)
 {
 	List *all = find_publications(relid);
@@ -87,7 +97,7 @@ void shard_hazards_report_publications(Oid relid, int level)
 	{
 		const Publication *publication = GetPublication(lfirst_oid(cell));
 
-		if (!publication->pubviaroot && restricts_table(publication, relid))
+		if (!publication->pubviaroot && restricts_leaf(publication, relid))
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
