@@ -85,6 +85,8 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
         a_round(c)
         with c.connect(3, consistency="local") as session:
             poll("the damage", lambda: "DAMAGED" in session.value("SELECT nodedb.status()"))
+            assert "damaged" in str(
+                fails("55000", session.execute, "SELECT nodedb.set_replication_factor(1)"))
             session.execute("SELECT nodedb.decommission_node(2)")
             fails("55000", session.execute, "SELECT nodedb.remove_node(1)")
         c.restart(3)

@@ -281,12 +281,36 @@ static void check_cluster_for_factor(int factor)
 						  errhint("Place the data nodes in at least three zones.")));
 }
 
+/* The placement does not know which replicas are damaged, and a repair needs two good ones. */
+static void refuse_small_factor_during_repair(int factor)
+{
+	const NodedbShared *s = nodedb_shared;
+	int current = (int) replica_status_factor();
+	NdNodeId damaged = damage_table_count() > 0 ? s->self : 0;
+
+	if (factor <= 0 || factor >= SAFE_FACTOR || (current > 0 && factor >= current))
+		return;
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (member_health_reason(&s->member_health[i].seen) == SERVING_DAMAGED)
+			damaged = s->members[i].node;
+	LWLockRelease(s->status_lock);
+	if (damaged != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot lower the replication factor while node %u has damaged tables",
+						damaged),
+				 errdetail("The replicas that are needed for the repair could be dropped."),
+				 errhint("Wait for the repair, or remove that node. See nodedb.status().")));
+}
+
 /* set_replication_factor(n int): NULL keeps all data on every node. */
 Datum nodedb_set_replication_factor(PG_FUNCTION_ARGS)
 {
 	int factor = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT32(0);
 
 	begin_call("nodedb.set_replication_factor()");
+	refuse_small_factor_during_repair(factor);
 	if (!PG_ARGISNULL(0))
 		check_cluster_for_factor(factor);
 	if (factor > 0 && replica_status_factor() == 0)
