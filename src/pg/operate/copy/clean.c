@@ -54,6 +54,8 @@ static const char keep_needed_objects[] =
 	"UNION ALL SELECT classid, objid FROM pg_catalog.pg_depend\n"
 	"WHERE refclassid = n.classid AND refobjid = n.objid AND deptype IN ('a', 'i')\n"
 	"AND classid <> ALL ('{pg_publication_rel,pg_publication_namespace}'::pg_catalog.regclass[])\n"
+	"AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger\n"
+	"WHERE tableoid = classid AND oid = objid AND tgparentid <> 0)\n"
 	"AND (deptype = 'i' OR NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel\n"
 	"WHERE objoid = objid AND classoid = classid AND provider = 'nodedb' AND label = 'local'))\n"
 	") step) DELETE FROM pg_catalog.pg_seclabel WHERE provider = 'nodedb' AND label = 'local'\n"
