@@ -32,6 +32,16 @@ static Oid find_function(const char *name, const oidvector *types)
 						   PointerGetDatum(types), ObjectIdGetDatum(nodedb_schema_oid()));
 }
 
+bool shard_tree_is_sharding_call(const CallStmt *stmt)
+{
+	const char *name;
+
+	if (stmt->funcexpr == NULL || get_func_namespace(stmt->funcexpr->funcid) != nodedb_schema_oid())
+		return false;
+	name = get_func_name(stmt->funcexpr->funcid);
+	return strcmp(name, "shard_table") == 0 || strcmp(name, "shard_array") == 0;
+}
+
 Oid shard_tree_function(const char *name)
 {
 	return find_function(name, buildoidvector((Oid[]){OIDOID}, 1));

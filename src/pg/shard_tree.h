@@ -13,7 +13,7 @@
 
 #include "nodedb.h"
 
-#include "nodes/pg_list.h"
+#include "nodes/parsenodes.h"
 
 /* The label of a partitioned table's distribution column is this prefix and a list of groups. */
 #define SHARD_TREE_LABEL_PREFIX "shards "
@@ -31,6 +31,8 @@ typedef struct ShardIdentity
 extern bool nodedb_show_shards;
 extern bool nodedb_shard_triggers;
 
+/* Whether this calls one of the procedures that create or replace shards. */
+extern bool shard_tree_is_sharding_call(const CallStmt *stmt);
 /* A function of the extension that takes one OID, or InvalidOid if its version is too old. */
 extern Oid shard_tree_function(const char *name);
 /* The same for one that takes a value of the given type and a tid. */

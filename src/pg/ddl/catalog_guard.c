@@ -27,6 +27,7 @@
 
 #include "hooks.h"
 #include "session/session.h"
+#include "shard_tree.h"
 #include "shmem.h"
 #include "transaction_end.h"
 #include "util/function_calls.h"
@@ -443,7 +444,7 @@ static void switch_state(bool command)
 static bool is_command(Node *stmt)
 {
 	if (IsA(stmt, CallStmt))
-		return ddl_is_sharding((CallStmt *) stmt);
+		return shard_tree_is_sharding_call((CallStmt *) stmt);
 	return !IsA(stmt, TransactionStmt) && !IsA(stmt, DoStmt) && !IsA(stmt, CopyStmt) &&
 		   !IsA(stmt, ConstraintsSetStmt);
 }

@@ -1086,7 +1086,7 @@ classify_call(DdlCommand *c)
 	List	   *tables;
 	ListCell   *lc;
 
-	if (!ddl_is_sharding(stmt))
+	if (!shard_tree_is_sharding_call(stmt))
 		return;
 	tables = ddl_sharding_tables(stmt);
 	foreach(lc, tables)

@@ -99,7 +99,6 @@ extern void ddl_placement_of_new(DdlCommand *c);
 extern void ddl_labels_register(const SecLabelStmt *stmt);
 
 /* ---- shard_call.c: CALL nodedb.shard_table(), the command of shards/ ---- */
-extern bool ddl_is_sharding(CallStmt *stmt);
 /* Oids of the tables that it locks; NIL: it is not here (yet). */
 extern List *ddl_sharding_tables(CallStmt *stmt);
 /* The table that it shards, or InvalidOid. */

@@ -62,7 +62,7 @@ ddl_is_placement(SecLabelStmt *stmt)
 bool
 ddl_places(Node *stmt)
 {
-	return (IsA(stmt, SecLabelStmt) && ddl_is_placement((SecLabelStmt *) stmt)) || (IsA(stmt, CallStmt) && ddl_is_sharding((CallStmt *) stmt));
+	return (IsA(stmt, SecLabelStmt) && ddl_is_placement((SecLabelStmt *) stmt)) || (IsA(stmt, CallStmt) && shard_tree_is_sharding_call((CallStmt *) stmt));
 }
 
 /* PostgreSQL's own lock for a label is a weaker one. */

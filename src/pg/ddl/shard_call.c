@@ -1,6 +1,6 @@
 /*
- * shard_call.c: recognizes CALL nodedb.shard_table() and nodedb.shard_array() as schema changes,
- * and lists the tables that they lock. The functions in shards/ issue these calls.
+ * shard_call.c: lists the tables that CALL nodedb.shard_table() and nodedb.shard_array() lock. The
+ * functions in shards/ issue these calls.
  */
 #include "ddl_internal.h"
 
@@ -15,16 +15,6 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/varlena.h"
-
-bool ddl_is_sharding(CallStmt *stmt)
-{
-	const char *name;
-
-	if (stmt->funcexpr == NULL || get_func_namespace(stmt->funcexpr->funcid) != nodedb_schema_oid())
-		return false;
-	name = get_func_name(stmt->funcexpr->funcid);
-	return strcmp(name, "shard_table") == 0 || strcmp(name, "shard_array") == 0;
-}
 
 List *ddl_sharding_locks(Oid relid)
 {

@@ -69,9 +69,10 @@ void slots_confirm(uint64 entry, uint64 sent)
 
 	SpinLockAcquire(&shared->lock);
 	/* A dropped slot may have had the same name and another index. */
-	for (int i = 0; i < max_replication_slots; i++)
-		if (namestrcmp(&shared->slots[i].slot, NameStr(MyReplicationSlot->data.name)) == 0)
-			shared->slots[i] = (Confirmed){0};
+	if (namestrcmp(&c->slot, NameStr(MyReplicationSlot->data.name)) != 0)
+		for (int i = 0; i < max_replication_slots; i++)
+			if (namestrcmp(&shared->slots[i].slot, NameStr(MyReplicationSlot->data.name)) == 0)
+				shared->slots[i] = (Confirmed){0};
 	c->slot = MyReplicationSlot->data.name;
 	c->entry = entry;
 	c->sent = sent;

@@ -669,7 +669,7 @@ abandon(void)
 
 /* True: the log has the request. Raises no error and serves no interrupt, but stops waiting for one. */
 static bool
-is_granted_by(TimestampTz end)
+wait_for_grant_until(TimestampTz end)
 {
 	NodedbSlot *slot = nodedb_my_slot();
 	SlotState	state;
@@ -714,7 +714,7 @@ give_up_id(void)
 	for (NdGroupId g = 1; tx.in_logs > 0 && g < nodedb_shared->max_groups; g++)
 		if (in_group[g].in_log)
 		{
-			if (!in_group[g].owns || GetCurrentTimestamp() >= end || !propose_cancel(g, SLOT_SUBMITTED) || !is_granted_by(end))
+			if (!in_group[g].owns || GetCurrentTimestamp() >= end || !propose_cancel(g, SLOT_SUBMITTED) || !wait_for_grant_until(end))
 				(void) propose_cancel(g, SLOT_ABANDONED);
 			leave_log(g);
 		}
@@ -747,7 +747,7 @@ commit_ask_in_abort(EntryKind kind, NdGroupId group, NdBuf *request)
 	}
 	if (tx.request != 0)
 		abandon();
-	return tell(kind, group, request, SLOT_SUBMITTED) && is_granted_by(end);
+	return tell(kind, group, request, SLOT_SUBMITTED) && wait_for_grant_until(end);
 }
 
 /* The transaction continues under another id. */

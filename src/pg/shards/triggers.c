@@ -12,6 +12,7 @@
 #include "moved_triggers.h"
 #include "shard_tid.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
 #include "state/replica/fetched_rows.h"
 
 #include "access/genam.h"
@@ -368,15 +369,11 @@ void shard_triggers_guard_moves(PlanState *state)
 /* The relation cannot be opened, because COPY locks only the partitions that it uses. */
 static bool has_own_trigger_after_insert(Oid relid)
 {
-	Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+	SysScanDesc scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId,
+										   Anum_pg_trigger_tgrelid, relid);
 	bool found = false;
-	ScanKeyData key;
-	SysScanDesc scan;
 	HeapTuple row;
 
-	ScanKeyInit(&key, Anum_pg_trigger_tgrelid, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(relid));
-	scan = systable_beginscan(catalog, TriggerRelidNameIndexId, true, NULL, 1, &key);
 	while ((row = systable_getnext(scan)) != NULL)
 	{
 		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(row);
@@ -386,8 +383,7 @@ static bool has_own_trigger_after_insert(Oid relid)
 				 TRIGGER_TYPE_MATCHES(trigger->tgtype, TRIGGER_TYPE_ROW, TRIGGER_TYPE_AFTER,
 									  TRIGGER_TYPE_INSERT);
 	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	catalog_scan_end(scan);
 	return found;
 }
 

@@ -24,6 +24,7 @@
 #include "locks/acquire.h"
 #include "locks/removals.h"
 #include "placement.h"
+#include "shard_tree.h"
 #include "scale/remote/insert_batch.h"
 #include "scale/remote/storage_internal.h"
 #include "session/commit_internal.h"
@@ -361,24 +362,16 @@ void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
 	}
 }
 
-/* Resharding copies rows without a check, and a later search would miss two in one shard. */
-static void check_before_resharding(const CallStmt *call)
-{
-	Oid procedure = call->funcexpr->funcid;
-
-	if (get_func_namespace(procedure) == nodedb_schema_oid() &&
-		strcmp(get_func_name(procedure), "shard_table") == 0)
-		check_claims(0, CHECK_ALL);
-}
-
 void claims_utility(UtilityCall *call)
 {
 	Node *command = call->pstmt->utilityStmt;
 	NodeTag kind = nodeTag(command);
 	uint64 from = claim_log_end();
 
-	if (kind == T_CallStmt && state.has_duplicates)
-		check_before_resharding((CallStmt *) command);
+	/* Resharding copies rows without a check, and a later search would miss two in one shard. */
+	if (kind == T_CallStmt && state.has_duplicates &&
+		shard_tree_is_sharding_call((CallStmt *) command))
+		check_claims(0, CHECK_ALL);
 	utility_next(call);
 	if (kind == T_CopyStmt)
 		check_statement(from, false);
