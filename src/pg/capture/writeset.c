@@ -31,7 +31,7 @@
 #include "access/htup_details.h"
 #include "access/tableam.h"
 #include "catalog/namespace.h"
-#include "commands/tablespace.h"
+#include "util/spill_file.h"
 #include "miscadmin.h"
 #include "parser/parser.h"
 #include "storage/lock.h"
@@ -358,32 +358,11 @@ static void put_bytes(const char *data, Size len)
 	put(data, len);
 }
 
-/* In temp_tablespaces, of which PostgreSQL knows for files that belong to a transaction alone. Not to a subtransaction: writeset_reset() closes it. */
-static void open_file(void)
-{
-	ResourceOwner owner = CurrentResourceOwner;
-
-	PrepareTempTablespaces();
-	CurrentResourceOwner = TopTransactionResourceOwner;
-	ws.file = OpenTemporaryFile(false);
-	CurrentResourceOwner = owner;
-}
-
 static void spill(void)
 {
-	Size		done = 0;
-
 	if (ws.file == 0)
-		open_file();
-	while (done < ws.len)
-	{
-		int			piece = Min(ws.len - done, 1024 * 1024);
-		int			written = FileWrite(ws.file, ws.buf + done, piece, ws.spilled + done, WAIT_EVENT_BUFFILE_WRITE);
-
-		if (written != piece)
-			ereport(ERROR, (errcode_for_file_access(), errmsg("could not write the changes of the transaction to a temporary file: %m")));
-		done += written;
-	}
+		ws.file = spill_file_open();
+	spill_file_write(ws.file, ws.buf, ws.len, ws.spilled);
 	ws.spilled += ws.len;
 	ws.len = 0;
 }

@@ -6,7 +6,7 @@
 #include "claim_log.h"
 
 #include "access/xact.h"
-#include "commands/tablespace.h"
+#include "util/spill_file.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
@@ -42,18 +42,8 @@ uint64 claim_log_end(void)
 static void spill_tail(void)
 {
 	if (claims.file == 0)
-	{
-		ResourceOwner owner = CurrentResourceOwner;
-
-		PrepareTempTablespaces();
-		CurrentResourceOwner = TopTransactionResourceOwner;
-		claims.file = OpenTemporaryFile(false);
-		CurrentResourceOwner = owner;
-	}
-	if (FileWrite(claims.file, claims.tail.data, claims.tail.len, (off_t) claims.spilled_bytes,
-				  WAIT_EVENT_BUFFILE_WRITE) != claims.tail.len)
-		ereport(ERROR, (errcode_for_file_access(),
-						errmsg("could not write unique values to a temporary file: %m")));
+		claims.file = spill_file_open();
+	spill_file_write(claims.file, claims.tail.data, claims.tail.len, claims.spilled_bytes);
 	claims.spilled_bytes += claims.tail.len;
 	resetStringInfo(&claims.tail);
 }
