@@ -84,6 +84,7 @@ typedef struct NodedbSlot
 	EntryKind	kind;			/* MARKER: `group` is ND_GROUP_SEQUENCER, the bytes are an encoded REQUEST (seq_entry.h) of this transaction id */
 	uint64		counter;		/* of the transaction id; 0 when that transaction is over */
 	uint64		only_term;		/* TXN: for node_propose_in_term() */
+	bool		changes_schema;	/* TXN, MARKER: no later ticket is replayed before this one has committed */
 	int			timeout_ms;
 	uint32		len;
 	dsm_handle	segment;		/* DSM_HANDLE_INVALID: the bytes are in `bytes` or in the pool */

@@ -15,7 +15,8 @@
  *    saves their changes first (lost_changes.h).
  * 4. Nothing is replayed twice, because the ledger rows are in the same transaction, like all parts
  *    of a ticket.
- * 5. A ticket that has asked for it is replayed alone, and only from its turn on.
+ * 5. A ticket that has asked for it is replayed alone, and only from its turn on. So is one that
+ *    follows a backend's open schema change, which may give the entry's names to other objects.
  * 6. Nothing after a bulk applier's ticket begins before that ticket is finished, because the bulk
  *    applier may still need locks that later tickets take.
  * 7. A batch that logical decoding could send (logical_batch.h), or that a cluster snapshot could
@@ -374,6 +375,8 @@ static void apply_batch(uint64 first, uint32 n)
 		return;
 	}
 	apply_alone = first == alone_ticket;
+	if (apply_alone)
+		pgstat_report_activity(STATE_RUNNING, "waiting for earlier commits");
 	if (apply_alone && !wait_turn(first, 1))
 		return;
 	SetCurrentStatementStartTimestamp();
@@ -718,6 +721,18 @@ static uint32 claim_batch(uint64 *first)
 	return n;
 }
 
+/*
+ * A slot may already describe its next transaction. In that case, its ticket has either committed or
+ * been handed over, and invariant 2 covers the latter.
+ */
+static bool follows_open_schema_change(uint64 first)
+{
+	for (uint64 ticket = pg_atomic_read_u64(&nodedb_shared->turn); ticket < first; ticket++)
+		if (nodedb_slots[nodedb_tickets[ticket % TICKETS].slot].changes_schema)
+			return true;
+	return false;
+}
+
 static bool needs_this_applier(uint64 first)
 {
 	return retry.single || stuck_now() || first <= alone_ticket || first <= struck_ticket;
@@ -832,6 +847,8 @@ void nodedb_applier_main(Oid database, MemoryContext context)
 
 		/* The switch would ask for it by a rollback, which lets the waiting writers in. */
 		if (ddl_switch_is_prepared() && visits_hold_locks())
+			alone_ticket = first;
+		if (follows_open_schema_change(first))
 			alone_ticket = first;
 		if (nodedb_tickets[first % TICKETS].bulk != 0)
 			apply_by_bulk(first);

@@ -374,6 +374,7 @@ static void read_empty(ApplyBody *a, NdReader *r)
 	{
 		visits_before_emptying(relid);
 		truncate_replay(relid, flags);
+		apply_concurrently_refreshed = flags & EMPTY_CONCURRENTLY ? relid : InvalidOid;
 	}
 	if (flags & EMPTY_REFRESH)
 		return;
@@ -451,6 +452,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	close_tables(a->open, false);
 	PopActiveSnapshot();
 	await_earlier_catalog_changes();
+	apply_concurrently_refreshed = InvalidOid;
 	level = apply_path_begin(); /* a command brings its own */
 	visits_before_schema_change();
 	held_rows_begin_schema_change();

@@ -116,6 +116,8 @@ typedef struct ApplyWriter
 } ApplyWriter;
 
 extern const ApplyWriter *apply_writer; /* of the body that is being read */
+/* The materialized view whose rows follow, if it is refreshed concurrently. */
+extern Oid apply_concurrently_refreshed;
 extern void apply_writer_read(ApplyWriter *writer, const char *bytes, Size len);
 
 /*

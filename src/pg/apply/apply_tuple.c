@@ -355,12 +355,14 @@ bool apply_insert(ApplyTable *table, const WireValue *tuple)
 	return table->n_batch == APPLY_BATCH_ROWS || table->batch_bytes >= APPLY_BATCH_BYTES;
 }
 
+Oid			apply_concurrently_refreshed = InvalidOid;
+
 static void store_batch(ApplyTable *table)
 {
 	CommandId	cid;
 	/* As in PostgreSQL's REFRESH, older snapshots must see the new rows, because the old ones are gone. */
 	bool		is_refreshed = table->rel->rd_rel->relkind == RELKIND_MATVIEW && table->rel->rd_newRelfilelocatorSubid != InvalidSubTransactionId;
-	int			options = is_refreshed ? TABLE_INSERT_FROZEN : 0;
+	int			options = is_refreshed && RelationGetRelid(table->rel) != apply_concurrently_refreshed ? TABLE_INSERT_FROZEN : 0;
 
 	for (int i = 0; i < table->n_batch; i++)
 		apply_remove_conflicts(table, table->batch[i], NULL);

@@ -1222,6 +1222,7 @@ commit_pre_commit(bool used_temporary)
 				 errhint("Retry the transaction.")));
 	lock_acquire_deferred();
 	read_deferred_confirm_except(n == 1 ? parts[0].group : ND_GROUP_META);
+	slot->changes_schema = writeset_has_utility();
 	state = propose(&parts, &n);
 	if (state != SLOT_GRANTED)
 		raise_refused(state, parts, n);

@@ -246,9 +246,6 @@ void notifications_collect(const char *channel, const char *payload)
 {
 	uint64 length = 0;
 
-	if (collected.size == 0 && !collected.out_of_memory &&
-		(!find_spool() || pg_atomic_read_u32(&shared->active) == 0))
-		return;
 	if (!collected.in_transaction)
 	{
 		collected.in_transaction = true;
@@ -269,8 +266,9 @@ void notifications_write(void)
 	uint64 end;
 	bool shrink;
 
-	/* A long batch may have outlasted the spool. */
-	if ((collected.size == 0 && !collected.out_of_memory) || !find_spool())
+	/* The listeners may have changed since the replay began. */
+	if ((collected.size == 0 && !collected.out_of_memory) || !find_spool() ||
+		pg_atomic_read_u32(&shared->active) == 0)
 		return;
 	if (collected.out_of_memory)
 	{
