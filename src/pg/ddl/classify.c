@@ -22,6 +22,7 @@
 #include "index_maintenance.h"
 #include "dependents.h"
 #include "ddl/role/roles.h"
+#include "renames.h"
 #include "unlogged.h"
 
 #include "hooks.h"
@@ -200,19 +201,10 @@ add_after_ancestors(DdlCommand *c, Oid relid)
 static void
 add_tables_of(DdlCommand *c, Oid schema)
 {
-	Relation	catalog = table_open(RelationRelationId, AccessShareLock);
-	SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
-	HeapTuple	tuple;
+	ListCell   *lc;
 
-	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
-	{
-		Form_pg_class form = (Form_pg_class) GETSTRUCT(tuple);
-
-		if (form->relnamespace == schema && nodedb_relid_is_distributed(form->oid))
-			add_after_ancestors(c, form->oid);
-	}
-	systable_endscan(scan);
-	table_close(catalog, AccessShareLock);
+	foreach(lc, renames_tables_of_schema(schema))
+		add_after_ancestors(c, lfirst_oid(lc));
 }
 
 /* The objects that depend on this one in that way (0: in any), as ObjectAddress *. */
@@ -871,6 +863,7 @@ classify_rename(DdlCommand *c)
 		}
 		add_object(c, OBJECT_SCHEMA, (Node *) makeString(stmt->subname));
 		add_tables_of(c, schema);
+		c->relations = list_concat(c->relations, renames_sequences_of_schema(schema));
 		by_found(c);
 		return;
 	}

@@ -1,7 +1,7 @@
 /*
  * queue.c: schema changes of one node stand in line, behind the writers that were there before them.
  *
- * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (a command on an index or a constraint, or older members) its reservation would refuse the writers
+ * A command normally has the cluster's locks on its tables by now (table_locks.c). Without them (older members, for example) its reservation would refuse the writers
  * that are under way, so it waits for those of this node. One schema change waits for another that is open in its database.
  *
  * Invariants:

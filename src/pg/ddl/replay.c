@@ -22,6 +22,8 @@
 #include "index_outdated.h"
 #include "index_unshared.h"
 #include "local_rename.h"
+#include "renames.h"
+#include "branches.h"
 #include "session_settings.h"
 #include "names.h"
 #include "ddl/role/role_relay.h"
@@ -221,6 +223,8 @@ run_command(void *arg)
 	}
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
+	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)
+		renames_lock_for_replay((RenameStmt *) pstmt->utilityStmt);
 	runs_script = ddl_is_extension(pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
 	((Command *) arg)->planned = pstmt;

@@ -84,6 +84,7 @@ static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 /*
  * The keys of unique values depend on the index's name, but a plain reader has none. Its commit must
  * not wait for the reservation, because the renaming transaction may need one of its locks next.
+ * With a replication factor, readers and their branches also refer to the index by name.
  * A materialized view has no concurrent writers, so its keys do not matter.
  * PostgreSQL also accepts ALTER INDEX for the table itself, which then has one of the two names.
  */
@@ -159,9 +160,9 @@ static List *weakly_locked(const DdlCommand *c)
 
 bool ddl_locks_relations(const DdlCommand *c)
 {
-	/* PostgreSQL locks only the index. But a transaction and its branches refer to it by name. */
 	if (IsA(c->stmt, RenameStmt) && ((RenameStmt *) c->stmt)->renameType == OBJECT_INDEX &&
-		!replicas_are_partial())
+		c->relations != NIL &&
+		rename_mode((RenameStmt *) c->stmt, linitial_oid(c->relations)) < ShareLock)
 		return false;
 	/* The script of an extension names its own locks while it runs. */
 	return c->relations != NIL &&

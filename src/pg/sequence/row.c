@@ -37,11 +37,14 @@ row_table(void)
 
 /* ---- SQL ---- */
 
+/* A sequence is not transactional, so the transaction's snapshot is too old. */
 static uint64
 run(const char *sql, int n, Oid *types, Datum *values)
 {
-	if (SPI_execute_with_args(sql, n, types, values, NULL, false, 0) < 0)
-		elog(ERROR, "nodedb: a change of nodedb.sequences failed: %s", sql);
+	SPIPlanPtr	plan = SPI_prepare(sql, n, types);
+
+	if (plan == NULL || SPI_execute_snapshot(plan, values, NULL, GetLatestSnapshot(), InvalidSnapshot, false, true, 0) < 0)
+		elog(ERROR, "nodedb: a query of nodedb.sequences failed: %s", sql);
 	return SPI_processed;
 }
 
@@ -209,15 +212,10 @@ row_position(const char *schema, const char *name, SequencePosition *position, i
 {
 	Rights		caller;
 	Datum		values[] = {CStringGetTextDatum(schema), CStringGetTextDatum(name)};
-	SPIPlanPtr	plan;
 	bool		exists;
 
 	session_internal_begin(&caller);
-	plan = SPI_prepare("SELECT last_value, is_called, generation FROM nodedb.sequences WHERE schema = $1 AND name = $2", 2, row_types);
-	/* A sequence is not transactional, so the transaction's snapshot is too old. */
-	if (plan == NULL || SPI_execute_snapshot(plan, values, NULL, GetLatestSnapshot(), InvalidSnapshot, false, false, 0) != SPI_OK_SELECT)
-		elog(ERROR, "nodedb: could not read nodedb.sequences");
-	exists = SPI_processed > 0;
+	exists = run("SELECT last_value, is_called, generation FROM nodedb.sequences WHERE schema = $1 AND name = $2", 2, row_types, values) > 0;
 	if (exists)
 	{
 		fetch(1, &position->last, NULL);

@@ -1,0 +1,61 @@
+#!/usr/bin/env python3
+"""No transaction commits with a name that a concurrent schema change has ended."""
+from harness import Cluster, equal, fails, main, poll, setup, test
+from scenario import local, make
+
+setup(nodes=3)
+
+
+@test
+def no_lease_is_taken_under_the_old_name_of_a_schema(c):
+    make(c, "CREATE SCHEMA s0 CREATE SEQUENCE s CACHE 20",
+         "CREATE VIEW draws AS SELECT nextval('s0.s') FROM generate_series(1, 30000)")
+    drawn = c.execute(3, "TABLE draws")
+    for node in 1, 2:
+        with c.connect(1) as migration, c.connect(node) as user:
+            migration.execute(f"BEGIN; ALTER SCHEMA s{node - 1} RENAME TO s{node}")
+            user.send("TABLE draws")
+            poll("the wait", lambda: local(c, node, "SELECT min(pid) FROM pg_locks"
+                                           " WHERE NOT granted"), interval=0.002)
+            migration.execute("COMMIT")
+            drawn += user.result()
+        equal(c.execute(1, "SELECT schema FROM nodedb.sequences WHERE name = 's'"), [(f"s{node}",)])
+    equal(len(set(drawn)), 90000)
+
+
+@test
+def an_index_rename_waits_for_locks_that_contain_its_name(c):
+    make(c, "CREATE TABLE job (id int UNIQUE); INSERT INTO job VALUES (1)")
+    with c.connect(2) as worker:
+        worker.execute("BEGIN; TABLE job FOR UPDATE")
+        fails("55P03", c.execute, 1, "SET lock_timeout = 200; ALTER INDEX job_id_key RENAME TO k")
+        equal(c.execute(3, "TABLE job FOR UPDATE SKIP LOCKED"), [])
+
+
+@test
+def a_migration_with_an_old_snapshot_finds_new_leases(c):
+    make(c, "CREATE TABLE seen (); CREATE SEQUENCE renamed; CREATE SEQUENCE replaced")
+    with c.connect(1) as migration:
+        migration.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO seen SELECT")
+        c.execute(2, "SELECT nextval('renamed'), nextval('replaced')")
+        migration.execute("DROP SEQUENCE replaced; CREATE SEQUENCE replaced START 5000;"
+                          "ALTER SEQUENCE renamed RENAME TO new; COMMIT")
+    equal(c.execute(3, "SELECT nextval('new'), nextval('replaced')"), [("2", "5000")])
+
+
+@test
+def a_node_that_has_missed_the_locks_aborts_the_users_of_old_names(_):
+    with Cluster(nodes=3, netns=True) as c, c.connect(3) as first, c.connect(3) as second:
+        make(c, "CREATE SCHEMA blue CREATE TABLE t (id int); CREATE TABLE u (id int UNIQUE)")
+        first.execute("BEGIN; INSERT INTO blue.t VALUES (1)")
+        second.execute("BEGIN; INSERT INTO u VALUES (1)")
+        c.isolate(3)
+        poll("the renames", lambda: c.execute(
+            1, "ALTER INDEX u_id_key RENAME TO k; ALTER SCHEMA blue RENAME TO green; SELECT 1"))
+        c.heal()
+        poll("their replay", lambda: local(c, 3, "SELECT to_regnamespace('green')"))
+        for session in first, second:
+            fails("40001", session.execute, "COMMIT")
+
+
+main()
