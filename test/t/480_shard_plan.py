@@ -66,6 +66,21 @@ def shop(c):
 
 
 @test
+def index_functions_get_the_usual_search_path(c):
+    c.execute(1, """
+        CREATE FUNCTION inner_key(text) RETURNS text IMMUTABLE LANGUAGE sql AS 'SELECT lower($1)';
+        CREATE FUNCTION outer_key(text) RETURNS text IMMUTABLE LANGUAGE sql
+            AS 'SELECT %sinner_key($1)';
+        CREATE TABLE folded AS SELECT 1 AS owner_id, 'A' AS name;
+        CREATE INDEX ON folded (outer_key(name))"""
+              % ("public." if int(c.value(1, "SHOW server_version_num")) >= 170000 else ""))
+    nodedb(c.servers[1], "shard", "-d", c.value(1, "SELECT current_database()"), "--by", "owner_id",
+           "--shards", "2", "--yes")
+    equal(c.value(2, "SELECT name FROM folded WHERE outer_key(name) = 'a'"), "A")
+    c.execute(1, "DROP TABLE folded")
+
+
+@test
 def a_dry_run_gives_reasons_and_changes_nothing(c):
     server = c.servers[1]
     lines = nodedb(server, *SHARD, "--dry-run").stdout.splitlines()[1:]

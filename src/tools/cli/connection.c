@@ -461,6 +461,23 @@ void server_copy(const Server *server, Server *copy)
 	copy->database = format("%s", server->database);
 }
 
+bool server_usual_search_path(Server *server, char **path)
+{
+	const char *all = given_parameter(server, "options");
+	char *user_options = format("%.*s", (int) (strlen(all) - strlen(SESSION_OPTIONS)), all);
+	Server copy;
+	bool found;
+
+	server_copy(server, &copy);
+	add_parameter(&copy, "options", user_options);
+	found = (server_reconnect(&copy, server->database) &&
+			 server_value(&copy, "SHOW search_path", NO_PARAMETERS, path)) ||
+			server_fail(server, copy.error, copy.detail, copy.hint);
+	server_release_copy(&copy);
+	free(user_options);
+	return found;
+}
+
 void server_release_copy(Server *copy)
 {
 	char *owned[] = {copy->error,	 copy->detail, copy->hint,	  copy->host,

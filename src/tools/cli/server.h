@@ -93,6 +93,8 @@ extern char *server_encode_names(const char *array);
 extern bool server_rejects_login(Server *server);
 /* Prepare a second, unconnected Server for the same host and database. */
 extern void server_copy(const Server *server, Server *copy);
+/* Get the search path that this user has in other programs. The caller owns it. */
+extern bool server_usual_search_path(Server *server, char **path);
 extern void server_close(Server *server);
 /* Close the connection and release the memory of a copy. */
 extern void server_release_copy(Server *copy);

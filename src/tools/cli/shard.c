@@ -135,12 +135,46 @@ static bool run_statement(Server *server, const char *sql)
 	return true;
 }
 
+/*
+ * Sharding and ANALYZE call the functions of indexes, whose bodies may need the application's search
+ * path. While that path is set, this program must qualify every name and operator.
+ */
+static bool use_search_path_of_owner(Server *server, const char *table)
+{
+	static const char sql[] =
+		"SELECT set_config('search_path', concat_ws(', ', 'pg_catalog', nullif(replace(coalesce(("
+		"SELECT substr(setting, length('search_path=') + 1) FROM pg_db_role_setting,"
+		" unnest(setconfig) setting WHERE starts_with(setting, 'search_path=')"
+		" AND setrole = relowner AND setdatabase IN"
+		" (0, (SELECT oid FROM pg_database WHERE datname = current_database()))"
+		" ORDER BY setdatabase DESC LIMIT 1), $2), '\"$user\"', relowner::regrole::text), '')),"
+		" false) FROM pg_class WHERE oid = $1::regclass";
+	char *usual = NULL;
+	bool is_set =
+		server_usual_search_path(server, &usual) &&
+		server_run(server, (Operation){sql, PARAMETERS(table, usual), .deadline = 0}, NULL);
+
+	free(usual);
+	return is_set;
+}
+
+static bool reset_search_path(Server *server)
+{
+	return server_run(server, (Operation){.sql = "RESET search_path"}, NULL);
+}
+
+static bool run_for_table(Server *server, const char *table, const char *sql)
+{
+	return use_search_path_of_owner(server, table) && run_statement(server, sql) &&
+		   reset_search_path(server);
+}
+
 /* The cluster completes the step of a killed command, perhaps after this plan was made. */
 static bool was_done_meanwhile(Server *server, const char *column, const char *table)
 {
 	bool is_done = false;
 
-	return strcmp(server->sqlstate, "42809") == 0 &&
+	return strcmp(server->sqlstate, "42809") == 0 && reset_search_path(server) &&
 		   server_test(server,
 					   "SELECT action = 'shard' AND command IS NULL FROM nodedb.shard_plan($1)"
 					   " WHERE table_name = $2::regclass",
@@ -153,9 +187,9 @@ static bool run_step(Server *server, const char *column, const PGresult *plan, i
 {
 	const char *table = PQgetvalue(plan, row, PLAN_TABLE);
 	char *analyze = format("ANALYZE %s", table);
-	bool is_done = (run_statement(server, PQgetvalue(plan, row, PLAN_COMMAND)) ||
+	bool is_done = (run_for_table(server, table, PQgetvalue(plan, row, PLAN_COMMAND)) ||
 					was_done_meanwhile(server, column, table)) &&
-				   (!is_sharding(plan, row) || run_statement(server, analyze));
+				   (!is_sharding(plan, row) || run_for_table(server, table, analyze));
 
 	free(analyze);
 	return is_done;
