@@ -32,6 +32,7 @@ typedef enum CallCommand
 	CALL_COPY_SIZE = 6,
 	CALL_GROUP_SIZES = 7,
 	CALL_SNAPSHOT_USER = 8,
+	CALL_LOGICAL_SLOT = 9,
 	CALL_COMMANDS
 } CallCommand;
 

@@ -57,7 +57,7 @@ MAY_USE = {
     COPY: set(),
     "decoding": {"session", "capture"},
     "raft_worker": {"apply", "call", COPY, "locks", REMOTE, "sequence"},
-    ADOPTION: {"jobs", "ddl", "sequence", "capture", SETTINGS},
+    ADOPTION: {"jobs", "ddl", "sequence", "session", "capture", SETTINGS},
     "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,
               "apply", SETTINGS, "operate/backup", "shards"},
     "operate/http": {"admin"},

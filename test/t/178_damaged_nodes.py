@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """Comparisons, node copies and leave_cluster() neither cause damage nor hide it."""
 from harness import Cluster, equal, fails, main, poll, setup, test
+from cli import nodedb
 from damage import a_round, behind_its_back
-from scenario import make, rebuild_from_copy
+from scenario import local, make, rebuild_from_copy, release, stop_applier, stopped
 
 setup(nodes=3, conf=["nodedb.compare_rate = 1GB"])
 BY_HAND = "SET nodedb.replicate_ddl = off;"
@@ -98,6 +99,55 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
             poll("the departure",
                  lambda: session.execute("SELECT nodedb.leave_cluster(force => true)"))
             assert "damaged tables" in "".join(session.notices)
+
+
+@test
+def the_last_node_applies_its_backlog_before_it_leaves(_):
+    with Cluster(nodes=2) as c:
+        make(c, "CREATE TABLE t (id int)")
+        stop_applier(c, 1, "apply-read")
+        c.execute(2, "INSERT INTO t VALUES (1)")
+        stopped(c, 1, "apply-read")
+        with c.connect(1, consistency="local") as session:
+            session.execute("SELECT nodedb.decommission_node(2)")
+            session.execute("SET nodedb.commit_timeout = '1s'")
+            fails("57P03", session.execute, "SELECT nodedb.leave_cluster()")
+            session.execute("ALTER SYSTEM RESET nodedb.stop_at")
+            session.execute("RESET nodedb.commit_timeout; SELECT pg_reload_conf()")
+            session.send("SELECT nodedb.leave_cluster()")
+            while session.waiting():
+                release(c, 1, "apply-read")
+            session.result()
+        equal(c.value(1, "TABLE t"), "1")
+
+
+@test
+def a_dead_node_does_not_replace_the_last_good_one(_):
+    with Cluster(nodes=3, conf=["nodedb.stop_at = 'repair-patch'"]) as c:
+        make(c, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
+        behind_its_back(c, 3, "t", "DELETE FROM t")
+        a_round(c)
+        poll("the damage", lambda: "DAMAGED" in local(c, 3, "SELECT nodedb.status()"))
+        c.stop(2)
+        poll("the loss", lambda: local(
+            c, 3, "SELECT connected FROM nodedb.nodes WHERE node_id = 2") == "f")
+        with c.connect(1) as client:
+            nodedb(c.servers[3], "remove", "node1", "--yes", status=1, says="current tables")
+            equal(poll("a read", lambda: client.value("TABLE t")), "1")
+
+
+@test
+def a_constraint_that_a_partitioned_table_cannot_have_does_not_leave(_):
+    with Cluster(nodes=1) as c:
+        make(c, "CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE t (id int)",
+             "SELECT nodedb.create_distributed_table('t', 'id', 2)",
+             "ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES p NOT VALID")
+        if int(c.value(1, "SHOW server_version_num")) < 180000:
+            assert "t_id_fkey" in fails("55000", c.execute, 1,
+                                        "SELECT nodedb.leave_cluster()").detail
+            c.execute(1, "SELECT nodedb.undistribute_table('t')")
+        c.execute(1, "SELECT nodedb.leave_cluster()")
+        fails("23503", c.execute, 1, "INSERT INTO t VALUES (1)")
 
 
 main()

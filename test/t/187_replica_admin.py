@@ -69,6 +69,7 @@ def mistakes_are_named(c):
     equal(c.value(1, "SET ROLE visitor; SELECT count(*) FROM nodedb.replicas"), "12")
     c.execute(2, CREATE_SLOT)
     refused(c, "55000", "set_replication_factor(3)", 'slot "feed"')
+    refused(c, "55000", "set_replication_factor(3)", 'slot "feed" of node 2', node=3)
     c.execute(2, "SELECT pg_drop_replication_slot('feed')")
 
 

@@ -16,6 +16,8 @@
 #include "ddl/ddl.h"
 #include "ddl/reserve.h"
 #include "state/member/health.h"
+#include "state/member/cluster_version.h"
+#include "state/member/mailbox.h"
 #include "placement.h"
 #include "scale/remote/group_sizes.h"
 #include "state/replica/replica_status.h"
@@ -249,10 +251,69 @@ static void set_first_factor(void *factor)
 	request_goal(NODE_CHANGE_FACTOR, (uint32) * (int *) factor, 0, 0);
 }
 
+/* The name of one of the node's logical slots, or NULL. */
+static char *find_slot_of(NdNodeId node)
+{
+	const char *failure;
+	NdReader reply;
+
+	if (node == nodedb_shared->self)
+		return whole_node_find_slot();
+	if (!cluster_runs_0_7() || replica_status_factor() > 0)
+		return NULL;
+	(void) mailbox_begin();
+	failure = mailbox_call((NodeCall){.command = CALL_LOGICAL_SLOT,
+									  .node = node,
+									  .timeout_ms = nodedb_commit_timeout,
+									  .needs_connection = true},
+						   true, &reply);
+	if (failure != NULL)
+		ereport(WARNING, (errmsg("could not check whether node %u has logical replication slots, "
+								 "which it will drop",
+								 node),
+						  errdetail("%s", failure)));
+	else if (nd_reader_left(&reply) > 0)
+		return pnstrdup((const char *) reply.p, nd_reader_left(&reply));
+	return NULL;
+}
+
+/* If a node keeps all data, the slots of the others may be mere copies of cluster-wide slots. */
+static void protect_logical_slots(void)
+{
+	const NodedbShared *s = nodedb_shared;
+	List *nodes = list_make1_int((int) s->self);
+	bool has_whole_node = false;
+	ListCell *cell;
+
+	if (nodedb_keep_all_data)
+		return;
+	LWLockAcquire(s->status_lock, LW_SHARED);
+	for (const NodeMember *member = s->members; member < s->members + s->n_members; member++)
+	{
+		has_whole_node |= member->keep_all_data;
+		if (can_hold_replicas(member))
+			nodes = list_append_unique_int(nodes, (int) member->node);
+	}
+	LWLockRelease(s->status_lock);
+	if (has_whole_node)
+		nodes = list_truncate(nodes, 1);
+	foreach (cell, nodes)
+	{
+		char *slot = find_slot_of((NdNodeId) lfirst_int(cell));
+
+		if (slot != NULL)
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("a replication factor would break replication slot \"%s\" of node %d",
+							slot, lfirst_int(cell)),
+					 errdetail("A node drops its logical slots when it gives up a data group."),
+					 errhint("Set nodedb.keep_all_data on every node that has a consumer.")));
+	}
+}
+
 static void check_cluster_for_factor(int factor)
 {
 	DataNodes nodes = count_data_nodes();
-	char *slot = nodedb_keep_all_data ? NULL : whole_node_find_slot();
 
 	if (!nodedb_shared->has_sequencer)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -268,11 +329,7 @@ static void check_cluster_for_factor(int factor)
 				 errdetail_plural("The cluster has %u data node.", "The cluster has %u data nodes.",
 								  nodes.count, nodes.count),
 				 errhint("Add nodes first, or pass NULL to keep all data on every node.")));
-	if (slot != NULL)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("a replication factor would break replication slot \"%s\"", slot),
-						errdetail("A node drops its logical slots when it gives up a data group."),
-						errhint("Set nodedb.keep_all_data on every node that has a consumer.")));
+	protect_logical_slots();
 	if (nodes.zones > 0 && nodes.zones < Min((uint32) factor, SAFE_FACTOR))
 		ereport(WARNING, (errmsg("the data groups cannot survive the loss of a zone"),
 						  errdetail("There are too few zones for %d replicas of each group to be "
@@ -431,7 +488,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 	bool is_damaged = damage_table_count() > 0; /* other reasons can hide this one */
 	uint32 own_reason = is_damaged ? SERVING_DAMAGED : serving_check().reason;
 	bool may_be_healthy = false;
-	uint32 others = 0;
+	uint32 working = 0;
 	uint32 stopped = 0;
 	bool is_unknown = is_damaged && s->n_members == 0; /* the raft worker has not started */
 
@@ -448,18 +505,17 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 			may_be_healthy =
 				(is_damaged && node != s->self) ||
 				(replica_status_is_connected(node) && serving_reason_is_healthy(reason));
+		else if (reason == SERVING_NOT_APPLYING || reason == SERVING_DAMAGED)
+			stopped++;
 		else
-		{
-			others++;
-			stopped += reason == SERVING_NOT_APPLYING || reason == SERVING_DAMAGED;
-		}
+			working += replica_status_is_connected(member->node);
 	}
 	LWLockRelease(s->status_lock);
-	if (is_unknown || (may_be_healthy && others > 0 && stopped == others))
+	if (is_unknown || (may_be_healthy && stopped > 0 && working == 0))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot remove node %u because no other node has current tables", node),
-				 errdetail("The other data nodes are damaged or are not applying commits."),
+				 errdetail("The other data nodes are down, damaged or not applying commits."),
 				 errhint("Repair one of them first. See nodedb.status() on those nodes.")));
 }
 

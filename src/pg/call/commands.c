@@ -10,6 +10,7 @@
 #include "state/replica/analyze_requests.h"
 #include "state/replica/cluster_snapshot_internal.h"
 #include "state/replica/size_notes.h"
+#include "state/replica/whole_node.h"
 #include "state/worker/database_builders.h"
 
 const CallDefinition call_commands[CALL_COMMANDS] = {
@@ -22,4 +23,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_COPY_SIZE] = {SERVED_BY_WORKER, copy_size_serve},
 	[CALL_GROUP_SIZES] = {SERVED_BY_RAFT_WORKER, NULL}, /* needs the driver: raft_worker/calls.c */
 	[CALL_SNAPSHOT_USER] = {SERVED_BY_RAFT_WORKER, cluster_snapshot_serve_user},
+	[CALL_LOGICAL_SLOT] = {SERVED_BY_WORKER, whole_node_serve_slot},
 };

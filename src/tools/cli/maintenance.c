@@ -125,6 +125,7 @@ ExitStatus command_remove(const Options *options)
 	Server server;
 	Member member;
 	bool drains;
+	bool serves_alone = false;
 
 	if (!open_member(&server, options, &member))
 		return server_report(&server);
@@ -141,12 +142,19 @@ ExitStatus command_remove(const Options *options)
 	interrupt_defer();
 	deadline = deadline_after(options->timeout_seconds);
 	drains = member.is_connected && options->no_drain == NULL;
-	if (drains && !member_drain(&server, &member, false, deadline))
+	if (drains && !server_test(&server,
+							   "SELECT NOT EXISTS (SELECT FROM" MEMBERS
+							   "WHERE node_id <> $1 AND NOT witness AND " MEMBER_IN_ORDER ")",
+							   PARAMETERS(member.id), &serves_alone))
+		return server_report(&server);
+	/* decommission_node() shows less progress, but refuses before it has disconnected any client. */
+	if (drains && !serves_alone && !member_drain(&server, &member, false, deadline))
 		return report_failed_removal(&server, &member, drains, false);
 	report_step("removing %s", member.label);
 	if (!server_run(&server,
-					(Operation){"SELECT nodedb.remove_node($1::int)", PARAMETERS(member.id),
-								deadline, remaining, PARAMETERS(member.id)},
+					(Operation){serves_alone ? "SELECT nodedb.decommission_node($1::int)"
+											 : "SELECT nodedb.remove_node($1::int)",
+								PARAMETERS(member.id), deadline, remaining, PARAMETERS(member.id)},
 					NULL) ||
 		!server_wait(&server, remaining, PARAMETERS(member.id), deadline))
 		return report_failed_removal(&server, &member, drains, true);

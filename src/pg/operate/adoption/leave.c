@@ -11,7 +11,9 @@
  *    leases.
  * 3. Each step can be repeated, so a new call resumes the work.
  * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
+ *    Nor does a sharded table keep a constraint that would make its dump fail to restore.
  * 5. No index that is set aside returns to use, and a damaged table does only with `force`.
+ * 6. The last member first applies all commits. If it is stuck, `force` gives up the rest.
  */
 #include "operate/adoption/adoption_internal.h"
 #include "state/member/witness.h"
@@ -24,6 +26,9 @@
 #include "ddl/dump_mark.h"
 #include "jobs/jobs.h"
 #include "operate/settings/settings.h"
+#include "session/read.h"
+#include "shard_tree.h"
+#include "state/applier/stuck.h"
 #include "state/member/health.h"
 #include "state/member/membership.h"
 #include "state/replica/replica_status.h"
@@ -39,6 +44,7 @@
 
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "catalog/pg_constraint.h"
 #include "catalog/pg_partitioned_table.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
@@ -144,6 +150,18 @@ static void refuse_partial_node(void)
 								"then receives all groups, and can leave.")));
 }
 
+static void apply_all_commits(bool force)
+{
+	if (!stuck_now())
+		read_know_local_groups();
+	else
+		ereport(
+			force ? WARNING : ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("this node is stuck, so its tables lack committed transactions"),
+			 errhint("See nodedb.status(). To give those transactions up, use force => true.")));
+}
+
 /* With `force`, the administrator accepts them. */
 static void report_damaged_tables(bool force)
 {
@@ -213,39 +231,76 @@ static const GlobalKey *find_global_key(void)
 	return keys != NIL ? linitial(keys) : NULL;
 }
 
+/* A constraint of a sharded table that PostgreSQL could not restore on a partitioned one. */
+static Form_pg_constraint find_unsupported_constraint(void)
+{
+	SysScanDesc scan = catalog_scan_all(ConstraintRelationId);
+	Form_pg_constraint found = NULL;
+	HeapTuple row;
+
+	while (found == NULL && HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(row);
+
+		if (((PG_MAJORVERSION_NUM < 17 && form->contype == CONSTRAINT_EXCLUSION) ||
+			 (PG_MAJORVERSION_NUM < 18 && form->contype == CONSTRAINT_FOREIGN &&
+			  !form->convalidated)) &&
+			shard_tree_is_sharded(form->conrelid))
+		{
+			row = heap_copytuple(row);
+			found = (Form_pg_constraint) GETSTRUCT(row);
+		}
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
+static void refuse_sharded_table(Oid table, const char *detail)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("cannot leave the cluster while table %s of database \"%s\" is sharded",
+						   relation_qualified_name(table), get_database_name(MyDatabaseId)),
+					errdetail("%s", detail), errhint("Call nodedb.undistribute_table() first.")));
+}
+
 /* A member can merge the shards while its clients continue. */
-static void refuse_global_keys(void *arg)
+static void refuse_unsupported_shards(void *arg)
 {
 	const GlobalKey *key = find_global_key();
+	Form_pg_constraint constraint = find_unsupported_constraint();
 
 	if (key != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("cannot leave the cluster while table %s of database \"%s\" is sharded",
-						relation_qualified_name(key->table), get_database_name(MyDatabaseId)),
-				 errdetail("Unique index \"%s\" lacks the distribution column, so PostgreSQL "
-						   "alone could not enforce it.",
-						   get_rel_name(key->index)),
-				 errhint("Call nodedb.undistribute_table() first.")));
+		refuse_sharded_table(key->table,
+							 psprintf("Unique index \"%s\" lacks the distribution column, so "
+									  "PostgreSQL alone could not enforce it.",
+									  get_rel_name(key->index)));
+	if (constraint != NULL)
+		refuse_sharded_table(
+			constraint->conrelid,
+			psprintf("PostgreSQL alone does not support constraint \"%s\" on a partitioned table.",
+					 NameStr(constraint->conname)));
 }
 
 /* Any other server cannot commit a schema change, so it runs the command as a replica would. */
-static void merge_global_keys(void *arg)
+static void merge_unsupported_shards(void *arg)
 {
 	const GlobalKey *key;
+	Form_pg_constraint constraint = NULL;
 
 	SetConfigOption("session_replication_role", "replica", PGC_SUSET, PGC_S_OVERRIDE);
 	apply_active = !is_last_member();
-	while ((key = find_global_key()) != NULL)
+	while ((key = find_global_key()) != NULL ||
+		   (constraint = find_unsupported_constraint()) != NULL)
 	{
 		Rights worker = rights_of_nodedb(rights_search_path());
 
 		/* An unfinished index would prevent the merge. */
-		if (key->is_pending)
+		if (key != NULL && key->is_pending)
 			ddl_run(psprintf("DROP INDEX %s", relation_qualified_name(key->index)));
 		else
 			ddl_run(psprintf("CALL nodedb.shard_table(%s, NULL, NULL)",
-							 quote_literal_cstr(relation_qualified_name(key->table))));
+							 quote_literal_cstr(relation_qualified_name(
+								 key != NULL ? key->table : constraint->conrelid))));
 		rights_back(&worker);
 		ForceSyncCommit();
 		background_commit();
@@ -345,7 +400,7 @@ static void convert_databases(void)
 		sessions_reload_settings();
 		/* They may be creating replicated tables. */
 		sessions_wait_for_writers(databases);
-		databases_run_in_each(merge_global_keys, NULL, 0);
+		databases_run_in_each(merge_unsupported_shards, NULL, 0);
 		changed = false;
 		foreach (cell, databases)
 		{
@@ -401,11 +456,13 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	state_lock("nodedb.leave_cluster()");
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
+	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
+		apply_all_commits(PG_GETARG_BOOL(0));
 	report_damaged_tables(PG_GETARG_BOOL(0));
 	if (!PG_GETARG_BOOL(0))
 		databases_run_in_each(refuse_incomplete_indexes, NULL, 0);
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
-		databases_run_in_each(refuse_global_keys, NULL, 0);
+		databases_run_in_each(refuse_unsupported_shards, NULL, 0);
 	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
 		ereport(WARNING, (errmsg("commits will now wait for this server's synchronous standbys"),
 						  errhint("If it has none, reset synchronous_standby_names.")));

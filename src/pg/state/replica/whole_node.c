@@ -103,6 +103,24 @@ char *whole_node_find_slot(void)
 	return find_slot(databases_list(), &name, &pid) ? pstrdup(NameStr(name)) : NULL;
 }
 
+static void find_slot_name(void *name)
+{
+	pid_t pid;
+
+	(void) find_slot(databases_list(), name, &pid);
+}
+
+CallStatus whole_node_serve_slot(CallRequest *call, NdBuf *reply)
+{
+	NameData name = {0};
+
+	if (nd_reader_left(&call->body) != 0)
+		return CALL_UNSUPPORTED;
+	databases_run(databases_home_oid(), find_slot_name, &name, sizeof(name));
+	nd_buf_bytes(reply, NameStr(name), strlen(NameStr(name)));
+	return CALL_OK;
+}
+
 void whole_node_drop_slots(NdGroupId group)
 {
 	List *databases = databases_list();

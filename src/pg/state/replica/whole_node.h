@@ -16,6 +16,7 @@
 #define NODEDB_SHARED_WHOLE_NODE_H
 
 #include "nodedb.h"
+#include "state/member/mailbox.h"
 
 /* Whether this node may create a logical slot in a replicated database, or stream from one. */
 extern bool whole_node_may_create_slot(void);
@@ -25,6 +26,8 @@ pg_noreturn extern void whole_node_refuse(void);
 
 /* The name of a logical slot in a replicated database, or NULL. Call this in a transaction. */
 extern char *whole_node_find_slot(void);
+/* Serves CALL_LOGICAL_SLOT. The request is empty, and the reply is that name or empty. */
+extern CallStatus whole_node_serve_slot(CallRequest *call, NdBuf *reply);
 
 /*
  * Disconnect all consumers and drop their slots. Call this in a transaction, before this node's
