@@ -338,4 +338,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define PG_SLOT_FLAGS(type) type temporary, type two_phase, type failover
 #endif
 
+/* Whether a partitioned table can have exclusion constraints, and NOT VALID foreign keys. */
+#define PG_HAS_PARTITIONED_EXCLUSION (PG_VERSION_NUM >= 170000)
+#define PG_HAS_PARTITIONED_NOT_VALID_KEYS (PG_VERSION_NUM >= 180000)
+
 #endif

@@ -36,7 +36,7 @@ static inline void spill_file_write(File file, const char *data, Size len, uint6
 	{
 		ssize_t written = -1;
 
-		/* FileWrite() would count the bytes. FileSize() reopens a descriptor that fd.c has closed. */
+		/* FileWrite() would count the bytes. FileSize() reopens a closed virtual descriptor. */
 		pgstat_report_wait_start(WAIT_EVENT_BUFFILE_WRITE);
 		if (FileSize(file) >= 0)
 			written =

@@ -150,7 +150,7 @@ static void refuse_partial_node(void)
 								"then receives all groups, and can leave.")));
 }
 
-static void apply_all_commits(bool force)
+static void await_all_commits(bool force)
 {
 	if (!stuck_now())
 		read_know_local_groups();
@@ -242,8 +242,8 @@ static Form_pg_constraint find_unsupported_constraint(void)
 	{
 		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(row);
 
-		if (((PG_MAJORVERSION_NUM < 17 && form->contype == CONSTRAINT_EXCLUSION) ||
-			 (PG_MAJORVERSION_NUM < 18 && form->contype == CONSTRAINT_FOREIGN &&
+		if (((!PG_HAS_PARTITIONED_EXCLUSION && form->contype == CONSTRAINT_EXCLUSION) ||
+			 (!PG_HAS_PARTITIONED_NOT_VALID_KEYS && form->contype == CONSTRAINT_FOREIGN &&
 			  !form->convalidated)) &&
 			shard_tree_is_sharded(form->conrelid))
 		{
@@ -457,7 +457,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	refuse_partial_node();
 	check_membership(PG_GETARG_BOOL(0));
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
-		apply_all_commits(PG_GETARG_BOOL(0));
+		await_all_commits(PG_GETARG_BOOL(0));
 	report_damaged_tables(PG_GETARG_BOOL(0));
 	if (!PG_GETARG_BOOL(0))
 		databases_run_in_each(refuse_incomplete_indexes, NULL, 0);

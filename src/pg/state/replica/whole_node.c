@@ -95,19 +95,19 @@ static bool find_slot(const List *databases, NameData *name, pid_t *pid)
 	return found;
 }
 
-char *whole_node_find_slot(void)
-{
-	NameData name;
-	pid_t pid;
-
-	return find_slot(databases_list(), &name, &pid) ? pstrdup(NameStr(name)) : NULL;
-}
-
 static void find_slot_name(void *name)
 {
 	pid_t pid;
 
 	(void) find_slot(databases_list(), name, &pid);
+}
+
+char *whole_node_find_slot(void)
+{
+	NameData name = {0};
+
+	find_slot_name(&name);
+	return NameStr(name)[0] != '\0' ? pstrdup(NameStr(name)) : NULL;
 }
 
 CallStatus whole_node_serve_slot(CallRequest *call, NdBuf *reply)
