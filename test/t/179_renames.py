@@ -7,6 +7,20 @@ setup(nodes=3)
 
 
 @test
+def a_command_that_changes_the_keys_of_row_locks_waits_for_them(c):
+    make(c, "CREATE TYPE e AS ENUM ('a'); CREATE TABLE keyless (id int, labels e[]);"
+         "INSERT INTO keyless VALUES (1, '{a}')")
+    with c.connect(2) as worker, c.connect(1) as migration:
+        worker.execute("BEGIN; TABLE keyless FOR UPDATE")
+        migration.execute("SET lock_timeout = 200")
+        for command in ("CREATE UNIQUE INDEX ON keyless (id)",
+                        "ALTER TYPE e RENAME VALUE 'a' TO 'b'",
+                        "CREATE UNIQUE INDEX CONCURRENTLY ON keyless (id)"):
+            fails("55P03", migration.execute, command)
+        equal(c.execute(3, "TABLE keyless FOR UPDATE SKIP LOCKED"), [])
+
+
+@test
 def no_lease_is_taken_under_the_old_name_of_a_schema(c):
     make(c, "CREATE SCHEMA s0 CREATE SEQUENCE s CACHE 20",
          "CREATE VIEW draws AS SELECT nextval('s0.s') FROM generate_series(1, 30000)")

@@ -236,13 +236,8 @@ add_tables_with(DdlCommand *c, Oid type)
 {
 	ListCell   *lc;
 
-	foreach(lc, dependents(TypeRelationId, type, 0))
-	{
-		ObjectAddress *object = lfirst(lc);
-
-		if (object->classId == RelationRelationId && nodedb_relid_is_distributed(object->objectId))
-			add_after_ancestors(c, object->objectId);
-	}
+	foreach(lc, ddl_tables_with_type(type))
+		add_after_ancestors(c, lfirst_oid(lc));
 }
 
 static void
@@ -880,6 +875,8 @@ classify_alter_object(DdlCommand *c)
 				AlterObjectSchemaStmt *stmt = (AlterObjectSchemaStmt *) c->stmt;
 
 				classify_target(c, stmt->objectType, stmt->relation, stmt->object);
+				if (stmt->relation != NULL && c->scope == DDL_CLUSTER && c->relations != NIL)	/* a table's sequences move with it */
+					c->relations = list_concat(c->relations, getOwnedSequences(linitial_oid(c->relations)));
 				break;
 			}
 		case T_AlterOwnerStmt:

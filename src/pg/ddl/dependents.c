@@ -15,6 +15,8 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_statistic_ext.h"
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
 #include "utils/lsyscache.h"
 
 typedef struct Walk
@@ -106,4 +108,24 @@ List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command)
 	/* A new type rebuilds the foreign keys that refer to the column. */
 	return ddl_dependent_relations(
 		&object, command->subtype == AT_AlterColumnType ? DROP_CASCADE : command->behavior);
+}
+
+List *ddl_tables_with_type(Oid type)
+{
+	SysScanDesc scan = catalog_scan_dependents(TypeRelationId, type);
+	List *tables = NIL;
+	HeapTuple tuple;
+
+	check_stack_depth();
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_depend user = (Form_pg_depend) GETSTRUCT(tuple);
+
+		if (user->classid == RelationRelationId && nodedb_relid_is_distributed(user->objid))
+			tables = lappend_oid(tables, user->objid);
+		else if (user->classid == TypeRelationId)
+			tables = list_concat(tables, ddl_tables_with_type(user->objid));
+	}
+	catalog_scan_end(scan);
+	return tables;
 }

@@ -1,5 +1,5 @@
 /*
- * dependents.h: the other relations that PostgreSQL locks when a command drops an object.
+ * dependents.h: the other relations that PostgreSQL locks when a command drops or alters an object.
  */
 #ifndef NODEDB_DDL_DEPENDENTS_H
 #define NODEDB_DDL_DEPENDENTS_H
@@ -16,5 +16,7 @@
 extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior);
 /* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
 extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
+/* The replicated tables with a column of this type, or of a domain, array or range over it. */
+extern List *ddl_tables_with_type(Oid type);
 
 #endif

@@ -34,6 +34,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_rewrite.h"
@@ -100,6 +101,16 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
+/* Without a primary key, a new unique index can change the keys of the row locks that are held. */
+static LOCKMODE index_mode(const IndexStmt *stmt, Oid relid)
+{
+	Oid key;
+
+	if (!stmt->unique || get_rel_relkind(relid) == RELKIND_MATVIEW)
+		return ShareLock;
+	return get_primary_key_attnos(relid, false, &key) != NULL ? ShareLock : ExclusiveLock;
+}
+
 LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 {
 	LOCKMODE mode = ddl_lock_mode(c->stmt);
@@ -112,7 +123,7 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 	switch (nodeTag(c->stmt))
 	{
 		case T_IndexStmt:
-			return ShareLock;
+			return index_mode((IndexStmt *) c->stmt, relid);
 		case T_AlterTableStmt:
 			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
 		case T_CreateForeignTableStmt:

@@ -10,6 +10,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "dependents.h"
 #include "replayable.h"
 #include "ddl/role/roles.h"
 #include "sharded.h"
@@ -26,6 +27,7 @@
 #include "nodes/makefuncs.h"
 #include "optimizer/optimizer.h"
 #include "parser/parse_type.h"
+#include "storage/lmgr.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -265,7 +267,12 @@ begin_domain(AlterDomainStmt *stmt, DdlTrust *t)
 {
 	Oid			type = typenameTypeId(NULL, makeTypeNameFromNameList(stmt->typeName));
 	Constraint *c = (Constraint *) stmt->def;
+	ListCell   *lc;
 
+	/* The validation would take these locks. They abort the writers of a node that has missed the origin's locks. */
+	if (stmt->subtype == 'V' || stmt->subtype == 'C')
+		foreach(lc, ddl_tables_with_type(type))
+			LockRelationOid(lfirst_oid(lc), ShareLock);
 	if (stmt->subtype == 'V')
 	{
 		t->domain = type;
