@@ -20,6 +20,7 @@
 #include "libpq/pqformat.h"
 #include "utils/datum.h"
 #include "utils/inval.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -198,7 +199,10 @@ static Datum read_text(const ColumnFormat *column, const char *data, int len)
 	int level;
 
 	if (column->names_objects)
+	{
+		AcceptInvalidationMessages(); /* no lock keeps the objects from being renamed */
 		rights = rights_of_nodedb(NULL);
+	}
 	level = value_settings_begin(column->type.settings);
 	value = value_decode((ValueType *) &column->type, VALUE_TEXT, data, len);
 	value_settings_end(level);
