@@ -243,6 +243,8 @@ uint64_t	node_shown_by_all(const Node *n, NdGroupId group);
 /* What that one member has told. */
 uint64_t	node_shown_by(const Node *n, NdGroupId group, NdNodeId member);
 bool		node_shown(Node *n, NdGroupId group, uint64_t index);
+/* The highest entry that another member has asked about and that is not shown yet, or 0. */
+uint64_t	node_shown_wanted(const Node *n, NdGroupId group);
 /*
  * The same for large transactions whose chunks are replayed ahead of their TXN: node_ask_prepared() asks the members to tell how far they are until they are at the
  * chunk at index; node_prepared_by_all() is the least that the connected voters but this one have told of. node_prepared(): of the chunks below `until`

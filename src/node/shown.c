@@ -192,6 +192,13 @@ static uint64_t least(const Node *n, NdGroupId group, size_t field)
 	return least;
 }
 
+uint64_t node_shown_wanted(const Node *n, NdGroupId group)
+{
+	const NodeGroup *g = node__group(n, group);
+
+	return g == NULL ? 0 : g->shown_wanted;
+}
+
 uint64_t node_shown_by_all(const Node *n, NdGroupId group)
 {
 	return least(n, group, offsetof(GroupPeer, shown));

@@ -1282,7 +1282,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 {
 	MemoryContext context =
 		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
-	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, false);
+	Oid relid;
 	Naming naming = stmt->idxname != NULL ? NAME_GIVEN : NAME_OPEN;
 	IndexStmt *analyzed;
 	bool calls_user_code;
@@ -1290,6 +1290,9 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
 	major_upgrade_refuse_schema_change();
 	session_before_utility();
+	read_know_schema(); /* a lagging node may still have a dropped index of this name */
+	AcceptInvalidationMessages();
+	relid = RangeVarGetRelid(stmt->relation, NoLock, false);
 	refuse(stmt, relid);
 	LockRelationOid(relid, AccessShareLock);
 	MemoryContextSwitchTo(context);

@@ -9,6 +9,7 @@
 #include "state/replica/routes.h"
 #include "state/member/serving.h"
 #include "state/commit/read_index.h"
+#include "state/commit/schema_version.h"
 #include "state/commit/request_batch.h"
 #include "state/member/witness.h"
 
@@ -259,6 +260,7 @@ void requests_catch_up(void)
 			return;
 	if (waits_for_mover(n))
 		return;
+	schema_version_set_lag(false);
 	pg_atomic_write_u32(&nodedb_shared->caught_up, 1);
 	ConditionVariableBroadcast(&nodedb_shared->applied_cv);
 }

@@ -14,6 +14,7 @@
 #include "flow_control.h"
 #include "lock_host.h"
 #include "progress_watch.h"
+#include "schema_lag.h"
 #include "stall_watch.h"
 #include "worker.h"
 
@@ -198,6 +199,7 @@ void serving_watch_turn(void)
 		reason = SERVING_NO_LEADER;
 	else if (catches_up || measured == SERVING_BEHIND)
 		reason = SERVING_BEHIND;
+	schema_lag_turn(has_majority, not_applying);
 	lock_yield_set(not_applying || progress->outpaced ||
 				   (progress->far_behind && progress->peers_are_current));
 	pg_atomic_write_u32(&nodedb_health->other_is_ready, other_member_is_ready());

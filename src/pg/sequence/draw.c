@@ -13,6 +13,7 @@
 #include "state/member/damage.h"
 #include "util/function_calls.h"
 #include "util/sequence_use.h"
+#include "session/read.h"
 #include "wait.h"
 
 #include "commands/sequence.h"
@@ -111,6 +112,8 @@ draw(SequenceInfo *info, int64 *value)
 	}
 	if (ordered_applies(info))
 		return ordered_draw(info, value);
+	if (read_schema_catch_up())	/* a missed setval() may have ended the lease */
+		return false;
 	if (table_draw(info->oid, value))
 		return true;
 	table_ask(info->oid, ASK_LEASE, 0, false);

@@ -639,6 +639,8 @@ before_executor(QueryDesc *query, bool must_read)
 	if (read_groups_are_unknown())
 		foreach(lc, query->plannedstmt->rtable)
 			await_groups_of_table(lfirst_node(RangeTblEntry, lc)->relid);
+	if (!read_schema_before_query(query, must_read))
+		return;
 	read_gaps_before_statement(query);
 	choose_snapshot(query, must_read);
 	read_gaps_check_query(query);
@@ -994,7 +996,10 @@ run_copy(UtilityCall *call)
 	MemoryContext memory = CurrentMemoryContext;
 
 	if (concerned())
+	{
+		read_schema_before_copy((CopyStmt *) call->pstmt->utilityStmt);
 		call->pstmt = read_tids_rewrite_copy(call->pstmt);
+	}
 	read_duplicate_forget();
 	PG_TRY();
 	{

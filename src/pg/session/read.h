@@ -28,7 +28,9 @@ extern void read_end_of_transaction(void);
 extern void read_know_groups(void);
 /* The same for schema changes: the catalogs are then as new as the log was at the call. */
 extern void read_know_schema(void);
-/* The same for the rows of one data group. */
+/* The same, but only if this node lags and the session's reads are strong. Returns whether it has waited. */
+extern bool read_schema_catch_up(void);
+/* As read_know_schema(), for the rows of one data group. */
 extern void read_know(NdGroupId group);
 /* The same for all data groups that this node holds. */
 extern void read_know_local_groups(void);

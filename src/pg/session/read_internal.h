@@ -234,6 +234,12 @@ extern bool read_again_due(QueryDesc *query);
 /* In ExecutorRun: let go, wait, plan and start again. */
 extern void read_again(QueryDesc *query);
 
+/* ---- read_schema.c ---- */
+
+/* Returns false if the query is to be planned again (read_again.c). */
+extern bool read_schema_before_query(QueryDesc *query, bool must_read);
+extern void read_schema_before_copy(const CopyStmt *copy);
+
 /* ---- read_snapshot.c ---- */
 
 /*

@@ -21,6 +21,8 @@
 
 #include "capture/value_names.h"
 #include "hooks.h"
+#include "session/read.h"
+#include "shmem.h"
 #include "state/applier/give_way.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
@@ -202,6 +204,10 @@ static bool handle_create(CreatedbStmt *stmt, UtilityCall *call)
 	else
 	{
 		database_check_options(pstate, stmt);
+		/* A copy is a read. With replicate_ddl off, a stuck node must be able to make one. */
+		if (nodedb_replicate_ddl && nodedb_read_consistency >= READ_BOUNDED &&
+			pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
+			read_know_local_groups();
 		run_without_workers(call, template, ShareLock);
 	}
 	return true;

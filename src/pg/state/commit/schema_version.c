@@ -12,11 +12,20 @@
 
 #include "storage/proc.h"
 #include "utils/inval.h"
+#include "utils/timestamp.h"
 
 typedef struct SharedVersion
 {
 	pg_atomic_uint64 changed;
 	pg_atomic_uint32 covers_startup; /* `changed` includes the changes before the server started */
+
+	/* These are TimestampTz, for comparison with the start of a statement. */
+	pg_atomic_uint64 watched_at;
+	pg_atomic_uint64 lag_start;
+	pg_atomic_uint64 lag_end; /* DT_NOEND while it lasts */
+
+	pg_atomic_uint64 applied_when_watched;
+	pg_atomic_uint64 applied_before_lag;
 } SharedVersion;
 
 static SharedVersion *shared;
@@ -34,6 +43,11 @@ void schema_version_shmem_init(void *at, bool found)
 		return;
 	pg_atomic_init_u64(&shared->changed, 0);
 	pg_atomic_init_u32(&shared->covers_startup, 0);
+	pg_atomic_init_u64(&shared->watched_at, 0);
+	pg_atomic_init_u64(&shared->lag_start, 0);
+	pg_atomic_init_u64(&shared->lag_end, 0);
+	pg_atomic_init_u64(&shared->applied_when_watched, 0);
+	pg_atomic_init_u64(&shared->applied_before_lag, 0);
 }
 
 static void raise_index(uint64 index)
@@ -82,4 +96,47 @@ uint64 schema_version_is_behind(const SchemaVersion *coordinator)
 	uint64 changed = schema_version_get().changed;
 
 	return changed > coordinator->applied ? changed : 0;
+}
+
+void schema_version_set_lag(bool lags)
+{
+	TimestampTz now = GetCurrentTimestamp();
+	bool has_lagged = pg_atomic_read_u64(&shared->lag_end) == DT_NOEND;
+
+	if (lags && !has_lagged)
+	{
+		pg_atomic_write_u64(&shared->lag_start, pg_atomic_read_u64(&shared->watched_at));
+		pg_atomic_write_u64(&shared->applied_before_lag,
+							pg_atomic_read_u64(&shared->applied_when_watched));
+	}
+	if (lags != has_lagged)
+		pg_atomic_write_u64(&shared->lag_end, lags ? DT_NOEND : now);
+	pg_write_barrier();
+	pg_atomic_write_u64(&shared->applied_when_watched, nodedb_watermark(PLACEMENT_DEFAULT));
+	pg_atomic_write_u64(&shared->watched_at, now);
+}
+
+static bool is_unwatched_at(TimestampTz time)
+{
+	return TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&shared->watched_at), time,
+									  SCHEMA_LAG_MS);
+}
+
+bool schema_version_is_unwatched(void)
+{
+	return is_unwatched_at(GetCurrentTimestamp());
+}
+
+bool schema_version_lagged_at(TimestampTz time)
+{
+	if (is_unwatched_at(time))
+		return true;
+	pg_read_barrier();
+	return (uint64) time <= pg_atomic_read_u64(&shared->lag_end) &&
+		   (uint64) time >= pg_atomic_read_u64(&shared->lag_start);
+}
+
+bool schema_version_changed_in_lag(void)
+{
+	return pg_atomic_read_u64(&shared->changed) > pg_atomic_read_u64(&shared->applied_before_lag);
 }

@@ -1,5 +1,5 @@
 /*
- * schema_version.h: keeps a coordinator and its branches at the same schema change.
+ * schema_version.h: tells whether a node's schema is as new as a branch or a client expects.
  *
  * Every schema change has a part in group 1, so an index of that group's log identifies it. A node
  * may overestimate the index of its last schema change, which only costs a wait.
@@ -8,6 +8,8 @@
 #define NODEDB_SCHEMA_VERSION_H
 
 #include "nodedb.h"
+
+#include "datatype/timestamp.h"
 
 typedef struct SchemaVersion
 {
@@ -32,5 +34,19 @@ extern void schema_version_await(const SchemaVersion *coordinator);
  * must apply before it repeats the request, or 0 if it has all of this node's schema changes.
  */
 extern uint64 schema_version_is_behind(const SchemaVersion *coordinator);
+
+/* ---- periods of lag (raft_worker/schema_lag.c) ---- */
+
+/* It can take twice as long to notice a lag, which is within the default nodedb.schema_wait. */
+#define SCHEMA_LAG_MS 800
+
+/* For the raft worker. A period begins at the call before the first one that reports a lag. */
+extern void schema_version_set_lag(bool lags);
+/* Whether the last such call was at least SCHEMA_LAG_MS ago. */
+extern bool schema_version_is_unwatched(void);
+/* Whether the node may have lacked an acknowledged schema change at this recent time. */
+extern bool schema_version_lagged_at(TimestampTz time);
+/* Whether a schema change has become visible since the last period began. */
+extern bool schema_version_changed_in_lag(void);
 
 #endif

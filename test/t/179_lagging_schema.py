@@ -1,0 +1,94 @@
+#!/usr/bin/env python3
+"""A node that a schema change has not waited for runs no strong statement under the old schema."""
+from contextlib import ExitStack, contextmanager
+
+from harness import Cluster, equal, fails, main, poll, setup, test
+from scenario import local, make
+from workers import paused
+
+setup(nodes=3)
+
+SCHEMA = """
+    CREATE TABLE tick (); CREATE TABLE t (id int); INSERT INTO t VALUES (1);
+    CREATE TABLE p (id int) PARTITION BY LIST (id); CREATE TABLE p1 (id int);
+    CREATE TABLE copied (id int); CREATE INDEX i ON tick ((1)); CREATE SEQUENCE s CACHE 20;
+    CREATE FUNCTION f() RETURNS int IMMUTABLE RETURN 1;
+    CREATE ROLE reader; GRANT SELECT ON t TO reader"""
+CHANGE = """
+    ALTER TABLE p ATTACH PARTITION p1 FOR VALUES IN (1); INSERT INTO p VALUES (1);
+    CREATE OR REPLACE FUNCTION f() RETURNS int IMMUTABLE RETURN 2;
+    REVOKE SELECT ON t FROM reader; DROP INDEX i"""
+# What the session has done before, its statement, and the value or SQLSTATE that it must get.
+CASES = [("SELECT", "SELECT count(*) FROM p WHERE id = 1", "1"),
+         ("SELECT", "UPDATE p SET id = 1 RETURNING id", "1"),
+         ("SELECT", "SELECT f() FROM t", "2"),
+         ("SET default_transaction_isolation = serializable", "SELECT f() FROM t", "2"),
+         ("SELECT", "INSERT INTO copied VALUES (f()) RETURNING id", "2"),
+         ("BEGIN", "TABLE p", "40001"),
+         ("SET ROLE reader", "TABLE t", "42501"),
+         ("SELECT nextval('s')", "SELECT nextval('s') > 90000", "t")]
+
+
+def send_and_await_wait(c, session, statement):
+    pid = session.value("SELECT pg_backend_pid()")
+    session.send(statement)
+    poll("its wait or its end", lambda: local(
+        c, 3, f"SELECT (SELECT 1 FROM pg_stat_activity WHERE pid = {pid}"
+        " AND wait_event IS NOT NULL AND query !~ 'pg_backend_pid')"))
+
+
+def check(c, lag):
+    make(c, SCHEMA)
+    with ExitStack() as stack:
+        builder, *sessions = [stack.enter_context(c.connect(3)) for _ in range(len(CASES) + 1)]
+        for session, (before, _, _) in zip(sessions, CASES):
+            session.execute(before)
+        with lag:
+            poll("a commit", lambda: c.execute(1, "INSERT INTO tick SELECT RETURNING 1"))
+            c.execute(1, CHANGE)
+            c.execute(1, "SELECT setval('s', 90000)")
+            for session, (_, statement, _) in zip(sessions, CASES):
+                send_and_await_wait(c, session, statement)
+            send_and_await_wait(c, builder,
+                                "CREATE INDEX CONCURRENTLY IF NOT EXISTS i ON tick ((2))")
+        for session, (_, statement, expected) in zip(sessions, CASES):
+            if len(expected) == 5:
+                fails(expected, session.result)
+            else:
+                equal((statement, session.result()), (statement, [(expected,)]))
+        builder.result()
+    equal(c.value(2, "SELECT to_regclass('i')"), "i")
+
+
+@contextmanager
+def cut_off(c):
+    c.isolate(3)
+    yield
+    c.heal()
+
+
+@test
+def a_node_with_a_backlog(c):
+    check(c, paused(c, 3, "applier"))
+
+
+@test
+def a_node_that_was_cut_off(_):
+    with Cluster(nodes=3, netns=True) as c:
+        check(c, cut_off(c))
+
+
+@test
+def a_new_domain_check_aborts_the_writers_that_it_has_missed(_):
+    with Cluster(nodes=3, netns=True) as c, c.connect(3) as writer:
+        make(c, "CREATE DOMAIN d int; CREATE DOMAIN derived d; CREATE TABLE t (v derived)")
+        writer.execute("BEGIN; INSERT INTO t VALUES (-1)")
+        with cut_off(c):
+            poll("the change",
+                 lambda: c.execute(1, "ALTER DOMAIN d ADD CHECK (VALUE > 0); SELECT 1"))
+        poll("its replay", lambda: local(
+            c, 3, "SELECT min(oid) FROM pg_constraint WHERE conname = 'd_check'"))
+        fails("40001", writer.execute, "COMMIT")
+
+
+main()
