@@ -769,6 +769,26 @@ static void an_idle_cluster_sends_nothing(void **state)
 
 /* ---- size ---- */
 
+static void a_node_gets_one_large_filter_per_tick(void **state)
+{
+	const uint64_t lock_count = 2000;
+
+	(void) state;
+	kit.quiet = true;
+	kit.nodes[2].refuses_grants = true;
+	for (uint64_t key = 1; key <= lock_count; key++)
+		ask(21, key, SHARE, 0);
+	kit_ticks(1);
+	ask(31, lock_count + 1, UPDATE, LOCKS_BATCH);
+	ask(31, lock_count + 2, NO_KEY_UPDATE, LOCKS_BATCH);
+	kit_run();
+	assert_int_equal(kit.nodes[3].granted_mode, UPDATE);
+	kit_ticks(1);
+	ask(31, lock_count + 3, NO_KEY_UPDATE, LOCKS_BATCH);
+	kit_run();
+	assert_int_equal(kit.nodes[3].granted_mode, NO_KEY_UPDATE);
+}
+
 static void many_locks_and_recalls_take_linear_time(void **state)
 {
 	const uint64_t lock_count = 100000;
@@ -896,6 +916,7 @@ int main(void)
 		KIT_TEST(the_locks_of_a_silent_node_pass_on),
 		KIT_TEST(lost_messages_are_repaired),
 		KIT_TEST(an_idle_cluster_sends_nothing),
+		KIT_TEST(a_node_gets_one_large_filter_per_tick),
 		KIT_TEST(many_locks_and_recalls_take_linear_time),
 		KIT_TEST(only_the_newest_lock_is_an_anchor),
 		KIT_TEST(nothing_is_attached_without_memory),
