@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """A joining node replaces a member only if that member is out of service."""
 from harness import Cluster, equal, fails, long_test, main, poll, setup
-from scenario import local, release, stopped
+import replicas
+from scenario import local, make, release, stopped
 
 setup(nodes=3)
 
@@ -44,6 +45,22 @@ def a_node_that_returns_during_the_join_stays(c: Cluster) -> None:
         session.result()
     poll("the warning", lambda: "has not replaced node 2" in c.log(new))
     equal(members(c), before + [new])
+
+
+@long_test
+def the_last_replica_of_a_group_is_not_given_up(_: Cluster) -> None:
+    with Cluster(nodes=3, factor=1, init_options="data_groups => 2",
+                 conf=["nodedb.auto_rebalance = off"]) as c:
+        replicas.place(c, 2, [3])
+        make(c, "CREATE TABLE t AS SELECT 7 AS id", "SELECT nodedb.place_table('t', 2)")
+        new = c.new_server()
+        c.stop(3)
+        join(c, new, 3)
+        poll("the decision", lambda: "replaced node 3" in c.log(new))
+        c.start(3)
+        equal(poll("the row", lambda: c.value(1, "TABLE t")), "7")
+        assert "has not replaced node 3" in c.log(new)
+        equal(members(c), [1, 2, 3, new])
 
 
 main()

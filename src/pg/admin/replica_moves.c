@@ -464,23 +464,6 @@ Datum nodedb_rebalance(PG_FUNCTION_ARGS)
 
 /* ---- removing a node ---- */
 
-static bool has_last_replica(NdNodeId node, NdGroupId group)
-{
-	NodeGroupReplicas all;
-	bool has_one = false;
-
-	replicas_get(group, &all);
-	for (uint32 i = 0; i < all.count; i++)
-	{
-		if (all.replicas[i].state != REPLICA_READY)
-			continue;
-		if (all.replicas[i].node != node)
-			return false;
-		has_one = true;
-	}
-	return has_one;
-}
-
 /* A node that does not apply may have discarded its tables, and then depends on the others. */
 static void refuse_removal_of_last_tables(NdNodeId node)
 {
@@ -525,6 +508,7 @@ void replica_moves_check_removal(NdNodeId node)
 	bool is_connected;
 	bool is_data_node;
 	bool keeps_all_data;
+	NdGroupId group;
 	DataNodes nodes;
 
 	if (nodedb_shared == NULL)
@@ -540,14 +524,12 @@ void replica_moves_check_removal(NdNodeId node)
 	is_connected = replica_status_is_connected(node);
 	LWLockRelease(nodedb_shared->status_lock);
 	/* A connected node hands its replicas over before it leaves. */
-	for (NdGroupId group = PLACEMENT_DEFAULT + 1; group <= placement_groups(); group++)
-		if (!is_connected && has_last_replica(node, group))
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("cannot remove node %u because it has the last replica of group %u",
-							node, group),
-					 errdetail("The node is not connected, so its rows cannot be copied."),
-					 errhint("Start the node and try again. If it is lost, restore a backup.")));
+	if (!is_connected && (group = replicas_find_sole_group(node)) != 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot remove node %u because it has the last replica of group %u",
+							   node, group),
+						errdetail("The node is not connected, so its rows cannot be copied."),
+						errhint("Start the node and try again. If it is lost, restore a backup.")));
 	if (keeps_all_data)
 		ereport(
 			WARNING,

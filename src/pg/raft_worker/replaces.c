@@ -4,13 +4,16 @@
  *
  * The request is stored in a file in the log directory, because installing a node copy restarts the
  * server in between. The file is written before this node becomes a member, and removed when node N
- * has left. If node N is in service again by then, it stays a member.
+ * has left. If node N is in service again by then, it stays a member. So does a node that is down
+ * and has the last replica of a group.
  */
 #include "worker.h"
 
 #include <unistd.h>
 
 #include "node/operate.h"
+#include "state/replica/replica_status.h"
+#include "state/replica/replicas.h"
 #include "storage/fd.h"
 #include "utils/timestamp.h"
 
@@ -55,11 +58,20 @@ void replaces_read(void)
 	FreeFile(file);
 }
 
+/* Only this process writes the status, so it needs no lock. */
+static NdGroupId find_group_at_risk(void)
+{
+	return replicas_are_partial() && !replica_status_is_connected(wanted)
+			   ? replicas_find_sole_group(wanted)
+			   : 0;
+}
+
 void replaces_turn(void)
 {
 	static TimestampTz polled_at = 0;
 	static uint64_t again_tick = 0;
 	TimestampTz now = GetCurrentTimestamp();
+	NdGroupId group;
 
 	if (wanted == 0 || !TimestampDifferenceExceeds(polled_at, now, POLL_MS))
 		return;
@@ -72,6 +84,12 @@ void replaces_turn(void)
 				(errmsg("nodedb: this node has not replaced node %u, which is running and healthy",
 						wanted),
 				 errhint("To remove that node, run SELECT nodedb.remove_node(%u).", wanted)));
+	else if (again_tick == 0 && (group = find_group_at_risk()) != 0)
+		ereport(WARNING,
+				(errmsg("nodedb: this node has not replaced node %u, which has the last replica of "
+						"group %u",
+						wanted, group),
+				 errhint("Start that node and remove it. If it is lost, restore a backup.")));
 	else
 	{
 		NdStatus status = node_want_removal(rw.node, wanted, &again_tick);

@@ -42,6 +42,8 @@ extern uint64 replicas_changed_at(NdGroupId group);
 
 /* What the raft worker published last. */
 extern void replicas_get(NdGroupId group, NodeGroupReplicas *out);
+/* A group whose only ready replica is on this node, or 0. */
+extern NdGroupId replicas_find_sole_group(NdNodeId node);
 
 /*
  * How well another node can serve a transaction's rows, from best to worst. It comes from health
