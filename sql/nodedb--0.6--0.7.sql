@@ -700,6 +700,15 @@ CREATE FUNCTION show_upgrade(OUT target int, OUT is_uniform boolean)
 COMMENT ON FUNCTION show_upgrade IS
 	'The target of the upgrade or 0, and whether all data nodes run the same version (internal).';
 
+-- ---- the last node of a lost cluster (src/pg/operate/adoption/abandon.c) ----
+
+CREATE FUNCTION abandon_cluster(force boolean DEFAULT false) RETURNS void
+	AS 'MODULE_PATHNAME', 'nodedb_abandon_cluster' LANGUAGE C VOLATILE STRICT;
+COMMENT ON FUNCTION abandon_cluster IS
+	'Applies and deletes the log of a lost cluster''s last node, before adopt_cluster(). With '
+	'force, it gives up entries that cannot be applied.';
+REVOKE ALL ON FUNCTION abandon_cluster FROM PUBLIC;
+
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).

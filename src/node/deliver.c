@@ -360,6 +360,7 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	g->held_verdict = d.verdict;
 	g->held_decision = 0;
 	g->awaited = NULL;
+	g->awaits_group = true;
 	if (!node__can_apply(g, &d))
 		return ND_BUSY;
 	if (d.has_header && d.header.n_predecessors > 0 && !d.replayed && node__awaits_predecessors(g, &d.header))
@@ -372,6 +373,7 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 			return status;
 		d.parts = parts;
 	}
+	g->awaits_group = false;
 	status = n->callbacks.deliver(n->callbacks.ctx, &d);
 	if (status != ND_OK && !MUTANT(NODE_LOSE_BUSY))
 		return ND_BUSY;

@@ -710,6 +710,9 @@ uint64_t node__cleared(NodeGroup *g, uint64_t limit)
 	if (g->certifier == NULL || limit <= g->applied_start || n->config.witness ||
 		MUTANT(NODE_DISPUTE_UNINFORMED))
 		return limit;
+	/* Nothing more will be voided or withdrawn. */
+	if (n->abandonment.has_begun)
+		return n->groups[0]->delivered < n->groups[0]->commit ? g->delivered : limit;
 	if (limit > w->cleared && w->current_tick != 0 &&
 		n->tick - w->current_tick <= CURRENT_TIMEOUTS * n->config.election_ticks)
 		w->cleared = limit;

@@ -331,6 +331,14 @@ void		node_set_idle(Node *n, bool idle);	/* the host applies nothing, and will n
 void		node_set_ended(Node *n);	/* ... nor ever in this life of the node */
 const Disputes *node_disputes(const Node *n);
 
+/* See node_abandon() in recovery/recovery.h. */
+typedef struct NodeAbandonment
+{
+	bool		has_begun;
+	bool		is_done;		/* nothing more can be delivered */
+	uint64_t	left_count;		/* the entries of data groups that are not delivered */
+} NodeAbandonment;
+
 /* ---- questions ---- */
 typedef struct NodeGroupStatus
 {

@@ -320,6 +320,7 @@ struct NodeGroup
 	bool		held_owed;		/* ... and it is the answer to a proposal of ours, which is out of the table already */
 	TxnId		held_txn;
 	EntryKind	held_kind;
+	bool		awaits_group;	/* the held entry has not been offered to the host, because a group is behind or missing */
 	NodeGroup  *awaited;		/* the group that the held entry waits for; NULL: it waits for the host */
 	uint64_t	stalled_at;		/* no entry waits for this group while this is delivered + 1 (predecessors.c) */
 	struct Predecessors *predecessors;	/* NULL until an entry has some */
@@ -401,6 +402,7 @@ struct Node
 	uint64_t	tick;
 	uint64_t	turn;			/* rounds of the loop: who goes first alternates */
 	NdStatus	failed;			/* ND_OK while well */
+	NodeAbandonment abandonment;
 	bool		changed;		/* tell callbacks.changed at the end of the round */
 
 	/* disk_rollback.c */

@@ -31,12 +31,12 @@ NodePeer *node__peer(const Node *n, NdNodeId node)
 
 bool node__connected(const Node *n, NdNodeId node)
 {
-	return n->transport != NULL && node__peer(n, node) != NULL && n->transport->ops->connected(n->transport, node);
+	return n->transport != NULL && !n->abandonment.has_begun && node__peer(n, node) != NULL && n->transport->ops->connected(n->transport, node);
 }
 
 static void send_bytes(Node *n, NodePeer *p, const uint8_t *data, size_t len)
 {
-	if (n->transport != NULL && n->failed == ND_OK && len > 0)
+	if (n->transport != NULL && n->failed == ND_OK && !n->abandonment.has_begun && len > 0)
 	{
 		n->transport->ops->send(n->transport, p->node, data, len);
 		p->sent_tick = n->tick;

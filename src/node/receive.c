@@ -152,7 +152,7 @@ void node_frame(Node *n, NdNodeId from, const uint8_t *data, size_t len)
 	};
 	NdStatus	status;
 
-	if (p == NULL || n->failed != ND_OK)
+	if (p == NULL || n->failed != ND_OK || n->abandonment.has_begun)
 		return;
 	p->heard_tick = n->tick;
 	status = wire_decode(data, len, from, n->config.self, &sink);

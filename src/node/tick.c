@@ -16,6 +16,7 @@
 #include "promotion.h"
 #include "routes_internal.h"
 #include "node/placement/sequencer_members.h"
+#include "node/recovery/recovery_internal.h"
 
 #define CAMPAIGNS 4
 #define RANKS 3					/* beyond it all wait about as long */
@@ -356,6 +357,7 @@ void node_tick(Node *n)
 	node__several_ticks(n);
 	node__disputes_ticks(n);
 	node__replica_ticks(n);
+	node__abandon_ticks(n);
 	gossip(n);
 	node__promotion_ticks(n);
 	keepalive(n);

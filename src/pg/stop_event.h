@@ -62,7 +62,7 @@
  *             copy-all           every file is here
  *             copy-ready         it is this server's and durable, but does not count yet
  *             copy-sealed        from now on every start takes it over
- *   backend   adoption-prepared, adoption-ledger, adoption-founded, adoption-converted, leaving-converted, leaving-forgotten: after these steps of operate/adoption/README.md
+ *   backend   adoption-prepared, adoption-ledger, adoption-founded, adoption-converted, leaving-converted, leaving-forgotten, abandoned: after these steps of operate/adoption/README.md
  *   task      adoption-relation  a relation has been converted, in either direction. A subscription's worker: table-synchronized, before its table's last commit
  */
 #ifndef NODEDB_STOP_EVENT_H

@@ -371,11 +371,9 @@ def what_is_left_founds_a_cluster(c):
     rows = numbers(c, 1, "two")
     for node in (2, 3):
         c.servers.pop(node).discard()
-    equal(len(c.execute(1, example("applied_index", {}), consistency="local")), 2)
-    server = c.servers[1]
-    shell(example("rm -r /srv/node/nodedb", {
-        "/srv/node/nodedb": server.dir + "/raft", "/srv/node.log": server.dir + "/log.new",
-        "/srv/node": server.data}))
+    equal(len(c.execute(1, example("last_index", {}), consistency="local")), 2)
+    c.execute(1, example("abandon_cluster", {}), consistency="local")
+    c.restart(1)
     with c.connect(1, consistency="local") as session:
         session.execute("SELECT nodedb.adopt_cluster('node1')")
     poll("the new cluster", lambda: c.value(1, "SELECT count(*) FROM nodedb.nodes") == "1")

@@ -75,6 +75,13 @@ bool node_recovery_status(const Node *n, NdGroupId group, RecoveryStatus *out);
 void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete);
 
 /*
+ * Cut this node off for good, and deliver all entries of its data groups, whether or not they are
+ * known to be committed. The host must first record that durably, and repeat the call at each start.
+ */
+void node_abandon(Node *n);
+NodeAbandonment node_abandonment(const Node *n);
+
+/*
  * Create the logs of a restored server that lacks groups, apart from the sequencer's. `shown` is as
  * for node_bootstrap_adopted(), or RECOVERY_NO_ROWS if the server does not have the group's rows.
  *

@@ -5,6 +5,7 @@
  *   recovery_request.c   choosing the survivor
  *   recovery_log.c       the survivor's steps
  *   recovery_restore.c   the first logs of restored servers
+ *   abandon.c            the last node of a lost cluster
  */
 #ifndef ND_NODE_RECOVERY_INTERNAL_H
 #define ND_NODE_RECOVERY_INTERNAL_H
@@ -117,6 +118,8 @@ void node__send_recovery_result(NodeGroup *g);
 
 /* ---- recovery_log.c ---- */
 
+/* In a group without a leader: append `payload` unless it is NULL, and commit the whole log. */
+NdStatus node__append_and_commit(NodeGroup *g, NdBlob *payload);
 void node__recovery_ticks(Node *n);
 /* On the survivor, take the next step. Call this after the group's update has been stored. */
 void node__continue_recovery(NodeGroup *g);
@@ -128,5 +131,9 @@ NdStatus node__start_log_after(Store *store, NdNodeId voter, NdGroupId group, ui
 							   CertifierLimits limits);
 /* Returns true, with the answer, if a restored server does not fit this cluster. */
 bool node__refuse_restored(const Node *n, const WireJoinRequest *r, WireJoinAnswer *a);
+
+/* ---- abandon.c ---- */
+
+void node__abandon_ticks(Node *n);
 
 #endif

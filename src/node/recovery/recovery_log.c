@@ -26,8 +26,7 @@
 
 /* ---- the old log ---- */
 
-/* Append `payload` unless it is NULL, and commit the whole log. */
-static NdStatus append_and_commit(NodeGroup *g, NdBlob *payload)
+NdStatus node__append_and_commit(NodeGroup *g, NdBlob *payload)
 {
 	Node *n = g->node;
 	RaftStatus *s = &n->scratch_status;
@@ -64,7 +63,7 @@ static NdStatus append_outcome(NodeGroup *g, const SeqTxn *t)
 								  certifier_decision(g->certifier), groups, t->n_parts);
 	if (status == ND_OK && !buf.failed)
 		blob = nd_blob_new(buf.data, (uint32_t) buf.len);
-	status = blob != NULL ? append_and_commit(g, blob) : ND_NOMEM;
+	status = blob != NULL ? node__append_and_commit(g, blob) : ND_NOMEM;
 	nd_blob_unref(blob);
 	nd_buf_free(&buf);
 	return status;
@@ -238,7 +237,7 @@ void node__continue_recovery(NodeGroup *g)
 		return;
 	if (g->commit < store_last_index(n->store, g->id))
 	{
-		(void) append_and_commit(g, NULL);
+		(void) node__append_and_commit(g, NULL);
 		return;
 	}
 	if (g->delivered < g->commit || !has_current_sequencer(g, recovery) || has_undecided_vote(g))

@@ -90,14 +90,11 @@ static void refuse_member(void)
 
 	if (state != MEMBER_RUNNING && state != MEMBER_QUARANTINED)
 		return;
-	ereport(ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("this server is node %u of a cluster", nodedb_shared->self),
-			 errdetail("Adopting its tables would end its membership in that cluster."),
-			 errhint("If that cluster is permanently lost, stop this server, remove its log "
-					 "directory (nodedb.directory, by default \"nodedb\" in the data directory), "
-					 "create the file \"" NODEDB_RESTORED_FILE "\" in the data directory, "
-					 "start the server, and call nodedb.adopt_cluster() again.")));
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("this server is node %u of a cluster", nodedb_shared->self),
+					errdetail("Adopting its tables would end its membership in that cluster."),
+					errhint("If that cluster is permanently lost, call nodedb.abandon_cluster(), "
+							"restart the server, and call nodedb.adopt_cluster() again.")));
 }
 
 /* Only a restore point gives the servers of several nodes the same transactions. */

@@ -1,22 +1,28 @@
 /*
  * adopt_server.c: refuses joins while a server is being adopted or is leaving, and stops the node
- * for nodedb.leave_cluster() (adopt_server.h).
+ * for nodedb.leave_cluster() and nodedb.abandon_cluster() (adopt_server.h).
  *
- * Invariant: the node and its applier have stopped before the log is removed.
+ * Invariants:
+ * 1. The node and its applier have stopped before the log is removed.
+ * 2. A file in the log directory records an abandonment before the node commits anything alone.
  */
 #include "adopt_server.h"
 #include "state/member/listen_address.h"
 
+#include "node/recovery/recovery.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
 #include "state/member/health.h"
 #include "util/latch_sleep.h"
 
+#include <fcntl.h>
 #include <signal.h>
+#include <unistd.h>
 
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
+#include "storage/fd.h"
 #include "storage/ipc.h"
 
 #define POLL_MS 10
@@ -65,6 +71,52 @@ bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer)
 	return true;
 }
 
+/* ---- abandoning ---- */
+
+/* The name keeps a file that a crash has left behind from affecting a later membership. */
+static char *abandonment_path(void)
+{
+	return psprintf("%s/abandoned-%016llx-%u", rw.dir, (unsigned long long) rw.identity.cluster_id,
+					rw.identity.node);
+}
+
+static void abandon_node(void)
+{
+	node_abandon(rw.node);
+	pg_atomic_write_u32(&adoption_shared->is_abandoned, 1);
+}
+
+void adopt_resume_abandonment(void)
+{
+	if (access(abandonment_path(), F_OK) == 0)
+		abandon_node();
+}
+
+static NdStatus record_abandonment(void)
+{
+	int fd = BasicOpenFile(abandonment_path(), O_CREAT | O_WRONLY | PG_BINARY);
+
+	if (fd < 0)
+		return errno == ENOSPC ? ND_FULL : ND_IO;
+	close(fd);
+	return rw.vfs->ops->sync_dir(rw.vfs, rw.dir);
+}
+
+static NdStatus continue_abandonment(void)
+{
+	NdStatus status = ND_OK;
+
+	if (rw.node == NULL)
+		return ND_INVALID;
+	if (node_failed(rw.node, &status))
+		return status;
+	if (!adoption_is_abandoned() && (status = record_abandonment()) != ND_OK)
+		return status;
+	abandon_node();
+	adoption_shared->abandonment = node_abandonment(rw.node);
+	return ND_OK;
+}
+
 /* ---- leaving ---- */
 
 static void sleep_ms(long ms)
@@ -104,8 +156,13 @@ static bool forget_cluster(bool is_own)
 {
 	NdStatus status = rw.vfs != NULL ? adopt_remove_log(is_own) : ND_NOMEM;
 
-	if (status == ND_OK)
+	if (status == ND_OK && adoption_is_abandoned())
+		(void) unlink(abandonment_path());
+	if (status == ND_OK && adoption_phase() != ADOPTION_LEAVING && adoption_is_abandoned())
+		status_state(MEMBER_FAILED, "it has abandoned its cluster. Hint: " ABANDONED_HINT);
+	else if (status == ND_OK)
 	{
+		pg_atomic_write_u32(&adoption_shared->is_abandoned, 0);
 		LWLockAcquire(nodedb_shared->status_lock, LW_EXCLUSIVE);
 		nodedb_shared->n_members = 0;
 		nodedb_shared->self = 0;
@@ -128,6 +185,8 @@ static bool serve_request(bool is_own)
 		return forget_cluster(is_own);
 	if (request == ADOPTION_REQUEST_STOP)
 		adoption_answer(ND_OK);
+	if (request == ADOPTION_REQUEST_ABANDON)
+		adoption_answer(continue_abandonment());
 	return false;
 }
 
@@ -136,7 +195,7 @@ bool adopt_turn(void)
 	publish_running();
 	if (likely(adoption_request() == ADOPTION_REQUEST_NONE))
 		return false;
-	if (rw.node == NULL)
+	if (rw.node == NULL || adoption_request() == ADOPTION_REQUEST_ABANDON)
 		return serve_request(false);
 	stop_node();
 	for (;;)

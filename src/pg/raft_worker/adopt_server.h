@@ -20,6 +20,9 @@ extern bool adopt_refuse_join(const uint8 *request, size_t len, NdBuf *answer);
  */
 extern bool adopt_turn(void);
 
+/* Call this when the node has been created, before it gets its transport. */
+extern void adopt_resume_abandonment(void);
+
 /* adopt.c: remove the log unless it may belong to a live node. Returns ND_WRONG_CLUSTER then. */
 extern NdStatus adopt_remove_log(bool is_own);
 

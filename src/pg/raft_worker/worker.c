@@ -14,6 +14,7 @@
  * PostgreSQL reinitialises everything, and the log is replayed (docs/internals/rules.md, "A worker that dies").
  */
 #include "worker.h"
+#include "adopt_server.h"
 #include "util/monotonic.h"
 #include "state/member/witness.h"
 #include "lock_host.h"
@@ -370,6 +371,7 @@ raft_worker_start_node(const WireMember *seeds, uint32 n_seeds)
 	status = node_create(&config, rw.store, &callbacks, applied, &rw.node, error, sizeof(error));
 	if (status != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(status)), errmsg("could not start the node: %s", error[0] ? error : nd_status_text(status))));
+	adopt_resume_abandonment();
 	move_host_start();
 	node_set_notice_handler(rw.node, requests_notice);
 	lock_host_start();

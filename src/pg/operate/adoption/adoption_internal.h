@@ -92,5 +92,17 @@ extern void report_warn_of_sessions(List *local);
 
 /* Whether other nodes keep the cluster that this node leaves. */
 extern bool leave_cluster_continues(void);
+/* The number of other members that this node is connected to. */
+extern int leave_count_connected(void);
+
+/* ---- abandon.c ---- */
+
+/*
+ * Cut this node off for good, and wait until its tables durably contain its whole log. If they
+ * cannot, this raises an error, or a warning with `force`.
+ */
+extern void abandon_apply_log(bool force);
+/* Raise that error or warning for a node that is stuck. */
+extern void abandon_report_stuck(bool force);
 
 #endif

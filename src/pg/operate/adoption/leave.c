@@ -13,7 +13,8 @@
  * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
  *    Nor does a sharded table keep a constraint that would make its dump fail to restore.
  * 5. No index that is set aside returns to use, and a damaged table does only with `force`.
- * 6. The last member first applies all commits. If it is stuck, `force` gives up the rest.
+ * 6. The last member first applies all commits, and a node without contact its whole log. If it is
+ *    stuck, `force` gives up the rest.
  */
 #include "operate/adoption/adoption_internal.h"
 #include "state/member/witness.h"
@@ -82,6 +83,11 @@ static Others count_others(void)
 	return others;
 }
 
+int leave_count_connected(void)
+{
+	return count_others().connected;
+}
+
 static bool is_last_member(void)
 {
 	return adoption_member_state() == MEMBER_RUNNING && count_others().members == 0 &&
@@ -106,16 +112,25 @@ static bool stays_member(void)
 	return others.keep_this_node && others.connected > 0;
 }
 
+/* While a node that is being removed has connections, the others may need its vote or its rows. */
+static bool is_cut_off(void)
+{
+	Others others = count_others();
+
+	return nodedb_shared->raft_started && others.members > 0 &&
+		   (others.connected == 0 || adoption_is_abandoned());
+}
+
 /* A node needs a few seconds to find out that it was removed (raft_worker/removal_check.c). */
 static void check_membership(bool force)
 {
 	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
 
-	if (force && nodedb_shared->raft_started && count_others().members > 0 && !stays_member())
-		return;
-	while (!may_leave() && !stays_member() && GetCurrentTimestamp() < end)
+	while (!may_leave() && !(force && is_cut_off()) && !stays_member() &&
+		   GetCurrentTimestamp() < end)
 		background_sleep(POLL_MS);
-	if (may_leave() || (adoption_phase() == ADOPTION_LEAVING && !stays_member()))
+	if (may_leave() || (force && is_cut_off()) ||
+		(adoption_phase() == ADOPTION_LEAVING && !stays_member()))
 		return;
 	if (count_others().members > 0 && !stays_member())
 		ereport(ERROR,
@@ -155,11 +170,7 @@ static void await_all_commits(bool force)
 	if (!stuck_now())
 		read_know_local_groups();
 	else
-		ereport(
-			force ? WARNING : ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("this node is stuck, so its tables lack committed transactions"),
-			 errhint("See nodedb.status(). To give those transactions up, use force => true.")));
+		abandon_report_stuck(force);
 }
 
 /* With `force`, the administrator accepts them. */
@@ -466,6 +477,9 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
 		ereport(WARNING, (errmsg("commits will now wait for this server's synchronous standbys"),
 						  errhint("If it has none, reset synchronous_standby_names.")));
+	if (!may_leave() && adoption_member_state() == MEMBER_RUNNING &&
+		adoption_phase() != ADOPTION_LEAVING)
+		abandon_apply_log(true);
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();

@@ -138,8 +138,8 @@ void state_ask_raft_worker(AdoptionRequest request)
 	wait_for_answer();
 	if (adoption_shared->answer != ND_OK)
 		ereport(ERROR, (errcode(nodedb_sqlstate(adoption_shared->answer)),
-						errmsg("could not remove the replicated log: %s",
+						errmsg("could not %s the replicated log: %s",
+							   request == ADOPTION_REQUEST_ABANDON ? "apply" : "remove",
 							   nd_status_text(adoption_shared->answer)),
-						errhint("See nodedb.status(). Fix the cause, and call "
-								"nodedb.leave_cluster() again.")));
+						errhint("See nodedb.status(). Fix the cause, and repeat the call.")));
 }

@@ -36,6 +36,7 @@ void adoption_shmem_init(void *at, bool found)
 	pg_atomic_init_u32(&adoption_shared->commits_locally, phase != ADOPTION_NONE);
 	pg_atomic_init_u32(&adoption_shared->settings_changes, 0);
 	pg_atomic_init_u32(&adoption_shared->has_left, 0);
+	pg_atomic_init_u32(&adoption_shared->is_abandoned, 0);
 	pg_atomic_init_u32(&adoption_shared->request, ADOPTION_REQUEST_NONE);
 }
 
@@ -61,6 +62,11 @@ const char *adoption_status(void)
 		case ADOPTION_NONE:
 			break;
 	}
+	if (adoption_is_abandoned())
+		return "this node has abandoned its cluster, and still has its log\n"
+			   "  for clients: Strong reads and writes fail.\n"
+			   "  what to do: Unless the call is still running, call nodedb.abandon_cluster() "
+			   "again.";
 	return NULL;
 }
 
@@ -80,6 +86,11 @@ void adoption_refuse_unfinished(void)
 bool adoption_has_left(void)
 {
 	return pg_atomic_read_u32(&adoption_shared->has_left) != 0;
+}
+
+bool adoption_is_abandoned(void)
+{
+	return pg_atomic_read_u32(&adoption_shared->is_abandoned) != 0;
 }
 
 bool adoption_commits_locally(void)

@@ -19,12 +19,15 @@ typedef enum AdoptionPhase
 	ADOPTION_LEAVING
 } AdoptionPhase;
 
-/* What leave_cluster() asks the raft worker for. */
+#define ABANDONED_HINT "Restart the server, and call nodedb.adopt_cluster()."
+
+/* What leave_cluster() and abandon_cluster() ask the raft worker for. */
 typedef enum AdoptionRequest
 {
 	ADOPTION_REQUEST_NONE = 0,
-	ADOPTION_REQUEST_STOP,	/* stop participating until the server restarts */
-	ADOPTION_REQUEST_FORGET /* the same, and remove the log */
+	ADOPTION_REQUEST_ABANDON, /* begin to deliver the whole log, and report the progress */
+	ADOPTION_REQUEST_STOP,	  /* stop participating until the server restarts */
+	ADOPTION_REQUEST_FORGET	  /* the same, and remove the log */
 } AdoptionRequest;
 
 typedef struct AdoptionShared
@@ -34,6 +37,8 @@ typedef struct AdoptionShared
 	pg_atomic_uint32 settings_changes; /* counts the changes of the stored settings */
 	pg_atomic_uint32 has_left;		   /* see adoption_has_left() */
 	pg_atomic_uint32 request;		   /* AdoptionRequest; the raft worker resets it */
+	pg_atomic_uint32 is_abandoned;	   /* raft worker; see adoption_is_abandoned() */
+	NodeAbandonment abandonment;	   /* raft worker, before it resets the request */
 	NdStatus answer;				   /* raft worker, before it resets the request */
 	/* By process number: the PID of a session that ran LISTEN before its database was replicated. */
 	int local_listeners[FLEXIBLE_ARRAY_MEMBER];
@@ -57,6 +62,8 @@ extern const char *adoption_status(void);
 extern void adoption_refuse_unfinished(void);
 /* Has this server left a cluster since it started? New plans must not call the extension then. */
 extern bool adoption_has_left(void);
+/* Has this node cut itself off from its cluster for good? That survives a restart. */
+extern bool adoption_is_abandoned(void);
 
 /*
  * Must the current transaction commit without a log entry? If so, this also makes it flush WAL.

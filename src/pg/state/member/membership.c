@@ -31,20 +31,19 @@ static bool starts_from_backup(void)
 		   file_exists(STANDBY_SIGNAL_FILE);
 }
 
-/* A failure does not stop the server. Its next start may treat it as a member, which is safe. */
-static void record_restore(void)
+void membership_record_restore(int elevel)
 {
 	int fd = BasicOpenFile(NODEDB_RESTORED_FILE, O_CREAT | O_WRONLY | PG_BINARY);
 
 	if (fd < 0)
 	{
-		ereport(WARNING, (errcode_for_file_access(),
-						  errmsg("could not create file \"%s\": %m", NODEDB_RESTORED_FILE)));
+		ereport(elevel, (errcode_for_file_access(),
+						 errmsg("could not create file \"%s\": %m", NODEDB_RESTORED_FILE)));
 		return;
 	}
 	close(fd);
-	(void) fsync_fname_ext(NODEDB_RESTORED_FILE, false, false, WARNING);
-	(void) fsync_fname_ext(".", true, false, WARNING);
+	(void) fsync_fname_ext(NODEDB_RESTORED_FILE, false, false, elevel);
+	(void) fsync_fname_ext(".", true, false, elevel);
 }
 
 /* False if the log could be in use by a member, which includes a log that cannot be read. */
@@ -68,8 +67,9 @@ MemberState membership_first_state(void)
 	const char *log = nodedb_directory[0] != '\0' ? nodedb_directory : "nodedb";
 	bool from_backup = starts_from_backup();
 
+	/* After a failure, the next start may treat the server as a member, which is safe. */
 	if (from_backup)
-		record_restore();
+		membership_record_restore(WARNING);
 	restored = (from_backup || file_exists(NODEDB_RESTORED_FILE)) && log_is_missing_or_copied(log);
 	if (restored)
 		return MEMBER_NONE;

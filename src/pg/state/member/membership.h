@@ -55,6 +55,9 @@ extern MemberState membership_first_state(void);
 /* Did this server start as a restored backup or a standby? Any process can ask. */
 extern bool membership_is_restored(void);
 
+/* Durably create nodedb.restored. It takes effect at the next start. */
+extern void membership_record_restore(int elevel);
+
 /* This server is a member now, so a missing log no longer means that it was restored. */
 extern void membership_forget_restore(void);
 
