@@ -150,4 +150,27 @@ def a_constraint_that_a_partitioned_table_cannot_have_does_not_leave(_):
         fails("23503", c.execute, 1, "INSERT INTO t VALUES (1)")
 
 
+@test
+def row_triggers_still_see_their_table_after_leaving(_):
+    with Cluster(nodes=2, init_options="data_groups => 2") as c:
+        make(c, "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql"
+             " AS $$BEGIN NEW.origin = TG_TABLE_NAME; RETURN NEW; END$$",
+             "CREATE TABLE t (id int, origin text)",
+             "CREATE TABLE p (id int, origin text, day int DEFAULT 1) PARTITION BY LIST (day);"
+             "CREATE TABLE monday PARTITION OF p FOR VALUES IN (1)")
+        for table in "t", "p":
+            make(c, f"CREATE TRIGGER stamp BEFORE INSERT ON {table} FOR ROW EXECUTE FUNCTION stamp()",
+                 f"SELECT nodedb.create_distributed_table('{table}', 'id', 2)",
+                 f"INSERT INTO {table} VALUES (1)")
+        c.execute(1, "SELECT nodedb.decommission_node(2)")
+        assert "stamp" in fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()").detail
+        for table in "t", "p":
+            c.execute(1, f"SELECT nodedb.undistribute_table('{table}')")
+        for node in c:
+            c.execute(node, "SELECT nodedb.leave_cluster(force => true)", consistency="local")
+            for table, origin in ("t", "t"), ("p", "monday"):
+                c.execute(node, f"INSERT INTO {table} VALUES (2)")
+                equal(c.execute(node, f"SELECT origin FROM {table}"), [(origin,)] * 2)
+
+
 main()

@@ -11,7 +11,8 @@
  *    leases.
  * 3. Each step can be repeated, so a new call resumes the work.
  * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
- *    Nor does a sharded table keep a constraint that would make its dump fail to restore.
+ *    Nor does a sharded table keep a constraint that would make its dump fail to restore, or a
+ *    row trigger that would behave differently.
  * 5. No index that is set aside returns to use, and a damaged table does only with `force`.
  * 6. The last member first applies all commits, and a node without contact its whole log. If it is
  *    stuck, `force` gives up the rest.
@@ -47,6 +48,7 @@
 #include "catalog/index.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_partitioned_table.h"
+#include "catalog/pg_trigger.h"
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "replication/syncrep.h"
@@ -242,66 +244,88 @@ static const GlobalKey *find_global_key(void)
 	return keys != NIL ? linitial(keys) : NULL;
 }
 
-/* A constraint of a sharded table that PostgreSQL could not restore on a partitioned one. */
-static Form_pg_constraint find_unsupported_constraint(void)
+/* A reason why a sharded table cannot simply remain a partitioned one. */
+typedef struct Obstacle
 {
-	SysScanDesc scan = catalog_scan_all(ConstraintRelationId);
-	Form_pg_constraint found = NULL;
-	HeapTuple row;
+	Oid table;
+	const char *detail;
+} Obstacle;
 
-	while (found == NULL && HeapTupleIsValid(row = systable_getnext(scan)))
-	{
-		Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(row);
+/* PostgreSQL could not restore such a constraint on a partitioned table. */
+static void check_constraint(HeapTuple row, Obstacle *found)
+{
+	Form_pg_constraint form = (Form_pg_constraint) GETSTRUCT(row);
 
-		if (((!PG_HAS_PARTITIONED_EXCLUSION && form->contype == CONSTRAINT_EXCLUSION) ||
-			 (!PG_HAS_PARTITIONED_NOT_VALID_KEYS && form->contype == CONSTRAINT_FOREIGN &&
-			  !form->convalidated)) &&
-			shard_tree_is_sharded(form->conrelid))
-		{
-			row = heap_copytuple(row);
-			found = (Form_pg_constraint) GETSTRUCT(row);
-		}
-	}
-	catalog_scan_end(scan);
-	return found;
+	if (((!PG_HAS_PARTITIONED_EXCLUSION && form->contype == CONSTRAINT_EXCLUSION) ||
+		 (!PG_HAS_PARTITIONED_NOT_VALID_KEYS && form->contype == CONSTRAINT_FOREIGN &&
+		  !form->convalidated)) &&
+		shard_tree_is_sharded(form->conrelid))
+		*found = (Obstacle){
+			form->conrelid,
+			psprintf("PostgreSQL alone does not support constraint \"%s\" on a partitioned table.",
+					 NameStr(form->conname))};
 }
 
-static void refuse_sharded_table(Oid table, const char *detail)
+/* It would see a partition's name, and DELETE and INSERT for an UPDATE that moves a row. */
+static void check_trigger(HeapTuple row, Obstacle *found)
 {
-	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					errmsg("cannot leave the cluster while table %s of database \"%s\" is sharded",
-						   relation_qualified_name(table), get_database_name(MyDatabaseId)),
-					errdetail("%s", detail), errhint("Call nodedb.undistribute_table() first.")));
+	Form_pg_trigger form = (Form_pg_trigger) GETSTRUCT(row);
+
+	if (!nodedb_shard_triggers && !form->tgisinternal && TRIGGER_FOR_ROW(form->tgtype) &&
+		shard_tree_is_sharded(form->tgrelid))
+		*found = (Obstacle){
+			form->tgrelid,
+			psprintf(
+				"PostgreSQL alone would fire trigger \"%s\" for the shards instead of the table.",
+				NameStr(form->tgname))};
+}
+
+static void search_catalog(Oid catalog, void (*check)(HeapTuple, Obstacle *), Obstacle *found)
+{
+	SysScanDesc scan = catalog_scan_all(catalog);
+	HeapTuple row;
+
+	while (found->detail == NULL && HeapTupleIsValid(row = systable_getnext(scan)))
+		check(row, found);
+	catalog_scan_end(scan);
+}
+
+static bool find_obstacle(const GlobalKey *key, Obstacle *found)
+{
+	*found = (Obstacle){0};
+	if (key != NULL)
+		*found =
+			(Obstacle){key->table, psprintf("Unique index \"%s\" lacks the distribution column, so "
+											"PostgreSQL alone could not enforce it.",
+											get_rel_name(key->index))};
+	search_catalog(ConstraintRelationId, check_constraint, found);
+	search_catalog(TriggerRelationId, check_trigger, found);
+	return found->detail != NULL;
 }
 
 /* A member can merge the shards while its clients continue. */
 static void refuse_unsupported_shards(void *arg)
 {
-	const GlobalKey *key = find_global_key();
-	Form_pg_constraint constraint = find_unsupported_constraint();
+	Obstacle obstacle;
 
-	if (key != NULL)
-		refuse_sharded_table(key->table,
-							 psprintf("Unique index \"%s\" lacks the distribution column, so "
-									  "PostgreSQL alone could not enforce it.",
-									  get_rel_name(key->index)));
-	if (constraint != NULL)
-		refuse_sharded_table(
-			constraint->conrelid,
-			psprintf("PostgreSQL alone does not support constraint \"%s\" on a partitioned table.",
-					 NameStr(constraint->conname)));
+	if (find_obstacle(find_global_key(), &obstacle))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot leave the cluster while table %s of database \"%s\" is sharded",
+						relation_qualified_name(obstacle.table), get_database_name(MyDatabaseId)),
+				 errdetail("%s", obstacle.detail),
+				 errhint("Call nodedb.undistribute_table() first.")));
 }
 
 /* Any other server cannot commit a schema change, so it runs the command as a replica would. */
 static void merge_unsupported_shards(void *arg)
 {
 	const GlobalKey *key;
-	Form_pg_constraint constraint = NULL;
+	Obstacle obstacle;
 
 	SetConfigOption("session_replication_role", "replica", PGC_SUSET, PGC_S_OVERRIDE);
 	apply_active = !is_last_member();
-	while ((key = find_global_key()) != NULL ||
-		   (constraint = find_unsupported_constraint()) != NULL)
+	for (key = find_global_key(); find_obstacle(key, &obstacle); key = find_global_key())
 	{
 		Rights worker = rights_of_nodedb(rights_search_path());
 
@@ -310,8 +334,7 @@ static void merge_unsupported_shards(void *arg)
 			ddl_run(psprintf("DROP INDEX %s", relation_qualified_name(key->index)));
 		else
 			ddl_run(psprintf("CALL nodedb.shard_table(%s, NULL, NULL)",
-							 quote_literal_cstr(relation_qualified_name(
-								 key != NULL ? key->table : constraint->conrelid))));
+							 quote_literal_cstr(relation_qualified_name(obstacle.table))));
 		rights_back(&worker);
 		ForceSyncCommit();
 		background_commit();
