@@ -159,7 +159,8 @@ def row_triggers_still_see_their_table_after_leaving(_):
              "CREATE TABLE p (id int, origin text, day int DEFAULT 1) PARTITION BY LIST (day);"
              "CREATE TABLE monday PARTITION OF p FOR VALUES IN (1)")
         for table in "t", "p":
-            make(c, f"CREATE TRIGGER stamp BEFORE INSERT ON {table} FOR ROW EXECUTE FUNCTION stamp()",
+            make(c, f"CREATE TRIGGER stamp BEFORE INSERT ON {table}"
+                 " FOR ROW EXECUTE FUNCTION stamp()",
                  f"SELECT nodedb.create_distributed_table('{table}', 'id', 2)",
                  f"INSERT INTO {table} VALUES (1)")
         c.execute(1, "SELECT nodedb.decommission_node(2)")

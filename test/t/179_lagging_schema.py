@@ -8,6 +8,7 @@ from workers import paused
 
 setup(nodes=3)
 
+RESET = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT USAGE ON SCHEMA public TO PUBLIC"
 SCHEMA = """
     CREATE TABLE tick (); CREATE TABLE t (id int); INSERT INTO t VALUES (1);
     CREATE TABLE p (id int) PARTITION BY LIST (id); CREATE TABLE p1 (id int);
@@ -29,6 +30,36 @@ CASES = [("SELECT", "SELECT count(*) FROM p WHERE id = 1", "1"),
          ("SELECT nextval('s')", "SELECT nextval('s') > 90000", "t")]
 
 
+TABLE = "CREATE TABLE t (id int); INSERT INTO t VALUES (1);"
+BODY = ("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql"
+        " AS $$DECLARE n int = nextval('s'); BEGIN INSERT INTO t VALUES (%d); RETURN 0; END$$;")
+# These changes are missed one at a time: the schema, the change, and then the columns of CASES.
+SINGLE_CASES = [
+    ("CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t (id int, label e);"
+     "INSERT INTO t VALUES (1, 'a'), (2, 'b')",
+     "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'",
+     "SELECT", "DELETE FROM t WHERE label = 'a' RETURNING id", "2"),
+    ("CREATE DOMAIN d int DEFAULT 1; CREATE TABLE t (id d)", "ALTER DOMAIN d SET DEFAULT 2",
+     "SELECT", "INSERT INTO t DEFAULT VALUES RETURNING id", "2"),
+    (TABLE + "CREATE SCHEMA tenant", "CREATE TABLE tenant.t AS SELECT 2 AS id",
+     "SET search_path = tenant, public", "DELETE FROM t RETURNING id", "2"),
+    (TABLE + "CREATE SEQUENCE s CACHE 20;" + BODY % 1, BODY % 2, "SELECT", "SELECT f()", "40001"),
+    ("CREATE SEQUENCE s; CREATE ROLE setter; GRANT ALL ON s TO setter",
+     "REVOKE ALL ON s FROM setter",
+     "SET ROLE setter", "SELECT setval('s', 7)", "42501"),
+    (TABLE, "CREATE SCHEMA unrelated CREATE TABLE t (id serial PRIMARY KEY); CREATE ROLE unrelated",
+     "BEGIN", "UPDATE t SET id = 2 RETURNING id", "2"),
+] + [(TABLE, "DROP TABLE t", "SELECT",
+      "CREATE TABLE IF NOT EXISTS t (id int); SELECT count(*) FROM t", "0")] * 3
+
+
+def expect(session, statement, expected):
+    if len(expected) == 5:
+        fails(expected, session.result)
+    else:
+        equal((statement, session.result()), (statement, [(expected,)]))
+
+
 def send_and_await_wait(c, session, statement):
     pid = session.value("SELECT pg_backend_pid()")
     session.send(statement)
@@ -38,7 +69,7 @@ def send_and_await_wait(c, session, statement):
 
 
 def check(c, lag):
-    make(c, SCHEMA)
+    make(c, RESET, SCHEMA)
     with ExitStack() as stack:
         builder, *sessions = [stack.enter_context(c.connect(3)) for _ in range(len(CASES) + 1)]
         for session, (before, _, _) in zip(sessions, CASES):
@@ -52,10 +83,7 @@ def check(c, lag):
             send_and_await_wait(c, builder,
                                 "CREATE INDEX CONCURRENTLY IF NOT EXISTS i ON tick ((2))")
         for session, (_, statement, expected) in zip(sessions, CASES):
-            if len(expected) == 5:
-                fails(expected, session.result)
-            else:
-                equal((statement, session.result()), (statement, [(expected,)]))
+            expect(session, statement, expected)
         builder.result()
     equal(c.value(2, "SELECT to_regclass('i')"), "i")
 
@@ -70,6 +98,18 @@ def cut_off(c):
 @test
 def a_node_with_a_backlog(c):
     check(c, paused(c, 3, "applier"))
+
+
+@test
+def each_kind_of_change_is_noticed_by_itself(c):
+    for schema, change, before, statement, expected in SINGLE_CASES:
+        make(c, RESET, schema)
+        with c.connect(3) as session:
+            session.execute(before)
+            with paused(c, 3, "applier"):
+                c.execute(1, change)
+                send_and_await_wait(c, session, statement)
+            expect(session, statement, expected)
 
 
 @test

@@ -21,6 +21,16 @@ def a_command_that_changes_the_keys_of_row_locks_waits_for_them(c):
 
 
 @test
+def a_unique_index_lets_foreign_key_checks_pass(c):
+    make(c, "CREATE TABLE parent (code int UNIQUE, name text); INSERT INTO parent VALUES (1);"
+         "CREATE TABLE child (code int REFERENCES parent (code))")
+    with c.connect(1) as migration:
+        migration.execute("BEGIN; CREATE UNIQUE INDEX ON parent (name)")
+        c.execute(2, "SET LOCAL lock_timeout = '5s'; INSERT INTO child VALUES (1)")
+        migration.execute("CREATE INDEX ON child (code); COMMIT")
+
+
+@test
 def no_lease_is_taken_under_the_old_name_of_a_schema(c):
     make(c, "CREATE SCHEMA s0 CREATE SEQUENCE s CACHE 20",
          "CREATE VIEW draws AS SELECT nextval('s0.s') FROM generate_series(1, 30000)")

@@ -1291,7 +1291,6 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	major_upgrade_refuse_schema_change();
 	session_before_utility();
 	read_know_schema(); /* a lagging node may still have a dropped index of this name */
-	AcceptInvalidationMessages();
 	relid = RangeVarGetRelid(stmt->relation, NoLock, false);
 	refuse(stmt, relid);
 	LockRelationOid(relid, AccessShareLock);

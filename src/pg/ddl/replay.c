@@ -313,6 +313,50 @@ alter_function(void *arg)
 	CommandCounterIncrement();
 }
 
+static bool
+is_kind_of_relation(ObjectType type)
+{
+	return type == OBJECT_TABLE || type == OBJECT_INDEX || type == OBJECT_SEQUENCE || type == OBJECT_VIEW || type == OBJECT_MATVIEW;
+}
+
+/* The list only spares a lagging node's clients a retry after the most frequent commands. */
+static SchemaReach
+reach_of(Node *stmt)
+{
+	ObjectType	type;
+
+	switch (nodeTag(stmt))
+	{
+		case T_CommentStmt:
+		case T_CreateRoleStmt:
+		case T_CreateSchemaStmt:
+		case T_CreateSeqStmt:
+		case T_CreateStmt:
+		case T_CreateTableAsStmt:
+		case T_IndexStmt:
+		case T_RefreshMatViewStmt:
+		case T_ReindexStmt:
+		case T_TruncateStmt:
+		case T_ViewStmt:
+			return SCHEMA_REACHES_RELATIONS;
+		case T_AlterTableStmt:
+			type = ((AlterTableStmt *) stmt)->objtype;
+			break;
+		case T_DropStmt:
+			type = ((DropStmt *) stmt)->removeType;
+			break;
+		case T_GrantStmt:
+			type = ((GrantStmt *) stmt)->objtype;
+			break;
+		case T_SecLabelStmt:
+			type = ((SecLabelStmt *) stmt)->objtype;
+			break;
+		default:
+			return SCHEMA_REACHES_ALL;
+	}
+	return is_kind_of_relation(type) ? SCHEMA_REACHES_RELATIONS : SCHEMA_REACHES_ALL;
+}
+
 static void
 apply_command(const DdlRecord *r, const DdlRefused *refused)
 {
@@ -337,6 +381,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	setting_save("check_function_bodies", "off");
 	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
+	schema_version_will_replay(reach_of(stmt));
 	settings = ddl_take_settings(stmt);
 	PG_TRY();
 	{

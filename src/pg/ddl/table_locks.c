@@ -26,6 +26,7 @@
 #include "state/replica/replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
+#include "util/catalog_scan.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"
@@ -34,7 +35,7 @@
 #include "catalog/partition.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
-#include "catalog/pg_constraint.h"
+#include "catalog/pg_index.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_policy.h"
 #include "catalog/pg_rewrite.h"
@@ -101,14 +102,31 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
-/* Without a primary key, a new unique index can change the keys of the row locks that are held. */
+static bool has_unique_index(Oid relid)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
+	bool found = false;
+	HeapTuple row;
+
+	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
+		found = ((Form_pg_index) GETSTRUCT(row))->indisunique &&
+				((Form_pg_index) GETSTRUCT(row))->indisvalid &&
+				heap_attisnull(row, Anum_pg_index_indpred, NULL) &&
+				heap_attisnull(row, Anum_pg_index_indexprs, NULL);
+	catalog_scan_end(scan);
+	return found;
+}
+
+/*
+ * A table's first unique index changes the keys of the row locks that are held. Without a primary
+ * key a later one can too, but the certifier covers both keys, and foreign key checks must not wait.
+ */
 static LOCKMODE index_mode(const IndexStmt *stmt, Oid relid)
 {
-	Oid key;
-
-	if (!stmt->unique || get_rel_relkind(relid) == RELKIND_MATVIEW)
-		return ShareLock;
-	return get_primary_key_attnos(relid, false, &key) != NULL ? ShareLock : ExclusiveLock;
+	return stmt->unique && get_rel_relkind(relid) != RELKIND_MATVIEW && !has_unique_index(relid)
+			   ? ExclusiveLock
+			   : ShareLock;
 }
 
 LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)

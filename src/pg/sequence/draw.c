@@ -209,6 +209,8 @@ set_value(Oid sequence, int64 value, bool called)
 {
 	SequenceInfo *info = replicated_after_changes(sequence);
 
+	if (info != NULL && read_schema_catch_up())	/* the privilege may have been revoked */
+		info = replicated_after_changes(sequence);
 	if (info == NULL)
 	{
 		(void) DirectFunctionCall3(setval3_oid, ObjectIdGetDatum(sequence), Int64GetDatum(value), BoolGetDatum(called));

@@ -9,7 +9,8 @@
  * Invariants:
  * 1. A message that arrives in such a period waits for all schema changes before it uses a replicated
  *    table. That includes a plain INSERT, and a query whose partitions are all pruned.
- * 2. If that outdates the plan, the statement is planned again or fails with 40001.
+ * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
+ *    anything but relations is assumed to do so, because a plan does not name all that it depends on.
  * 3. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
@@ -25,35 +26,18 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
+#include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/syscache.h"
+#include "utils/timestamp.h"
 
 static TimestampTz waited_message = 0;
+static TimestampTz accepted_at = 0;
 static const List *watched_relations = NIL;
 static bool is_outdated = false;
 
 static void relation_changed(Datum arg, Oid relid)
 {
 	is_outdated |= !OidIsValid(relid) || list_member_oid(watched_relations, relid);
-}
-
-static void object_changed(Datum arg, int cache, uint32 hash)
-{
-	is_outdated = true;
-}
-
-/* The callbacks receive nothing about other databases. */
-static void register_callbacks(void)
-{
-	static const int caches[] = {PROCOID, OPEROID, NAMESPACEOID, AUTHOID, AUTHMEMROLEMEM};
-	static bool are_registered = false;
-
-	if (are_registered)
-		return;
-	are_registered = true;
-	relcache_callbacks_add(relation_changed);
-	for (size_t i = 0; i < lengthof(caches); i++)
-		CacheRegisterSyscacheCallback(caches[i], object_changed, 0);
 }
 
 static bool must_wait(void)
@@ -87,25 +71,53 @@ static bool uses_replicated_table(const PlannedStmt *plan)
 	return false;
 }
 
+void read_schema_accept(void)
+{
+	/* The applier sends its invalidations a moment after it advances the watermark. */
+	wait_watermark(PLACEMENT_DEFAULT, nodedb_watermark(PLACEMENT_DEFAULT), nodedb_commit_timeout);
+	accepted_at = GetCurrentTimestamp();
+	AcceptInvalidationMessages();
+}
+
 /* Returns false if the session's locks block the applier. */
 static bool await_changes(bool lets_go)
 {
 	const ReadGroups one = {.some = bms_make_singleton(PLACEMENT_DEFAULT)};
 	bool is_done = read_wait(&one, lets_go) != READ_IN_THE_WAY;
 
-	/* The applier sends its invalidations a moment after it advances the watermark. */
-	wait_watermark(PLACEMENT_DEFAULT, nodedb_watermark(PLACEMENT_DEFAULT), nodedb_commit_timeout);
-	AcceptInvalidationMessages();
+	read_schema_accept();
 	waited_message = GetCurrentStatementStartTimestamp();
 	return is_done;
 }
 
+static bool was_replayed(SchemaReach reach)
+{
+	return schema_version_replayed_since(GetCurrentStatementStartTimestamp(), reach);
+}
+
+/* A new relation can hide another one that is later in the search path. */
+static int count_visible(const List *relations)
+{
+	int count = 0;
+	ListCell *cell;
+
+	foreach (cell, relations)
+		count += get_rel_relkind(lfirst_oid(cell)) != '\0' && RelationIsVisible(lfirst_oid(cell));
+	return count;
+}
+
 static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 {
+	static bool is_registered = false;
 	volatile bool is_done = false;
+	int visible_count = count_visible(plan->relationOids);
 
-	register_callbacks();
-	is_outdated = false;
+	if (!is_registered)
+		relcache_callbacks_add(relation_changed);
+	is_registered = true;
+	/* The callback has missed the changes that arrived during planning. */
+	is_outdated = schema_version_replayed_since(
+		Max(accepted_at, GetCurrentStatementStartTimestamp()), SCHEMA_REACHES_RELATIONS);
 	watched_relations = plan->relationOids;
 	PG_TRY();
 	{
@@ -116,8 +128,11 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 		watched_relations = NIL;
 	}
 	PG_END_TRY();
+	if (!is_done || was_replayed(SCHEMA_REACHES_ALL))
+		return false;
 	/* Autovacuum invalidates relations too. */
-	return is_done && !(is_outdated && schema_version_changed_in_lag());
+	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
+		   (!is_outdated && count_visible(plan->relationOids) == visible_count);
 }
 
 bool read_schema_before_query(QueryDesc *query, bool must_read)
@@ -142,7 +157,15 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 
 bool read_schema_catch_up(void)
 {
-	return must_wait() && await_changes(false);
+	static TimestampTz caught_up_message = 0;
+
+	if (!must_wait() || caught_up_message == GetCurrentStatementStartTimestamp())
+		return false;
+	(void) await_changes(false);
+	/* The calling function may be outdated, which its first use of a table must still find out. */
+	caught_up_message = waited_message;
+	waited_message = 0;
+	return true;
 }
 
 void read_schema_before_copy(const CopyStmt *copy)

@@ -533,4 +533,5 @@ void
 read_know_schema(void)
 {
 	read_know(PLACEMENT_DEFAULT);	/* every schema change has a part there */
+	read_schema_accept();
 }

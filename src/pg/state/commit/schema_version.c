@@ -8,11 +8,16 @@
 
 #include "placement.h"
 #include "shmem.h"
+#include "state/member/databases.h"
 #include "wait.h"
 
+#include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/inval.h"
 #include "utils/timestamp.h"
+
+/* Databases share these by their OIDs, which can only cause a needless retry. */
+#define DATABASE_SLOTS 61
 
 typedef struct SharedVersion
 {
@@ -23,13 +28,13 @@ typedef struct SharedVersion
 	pg_atomic_uint64 watched_at;
 	pg_atomic_uint64 lag_start;
 	pg_atomic_uint64 lag_end; /* DT_NOEND while it lasts */
-
-	pg_atomic_uint64 applied_when_watched;
-	pg_atomic_uint64 applied_before_lag;
+	pg_atomic_uint64 replayed_at[DATABASE_SLOTS][SCHEMA_REACHES];
 } SharedVersion;
 
 static SharedVersion *shared;
 static LocalTransactionId changing_lxid = InvalidLocalTransactionId;
+/* The number of reaches that apply. After an abort it is too high, which is safe. */
+static int replayed_reaches = 0;
 
 Size schema_version_shmem_size(void)
 {
@@ -46,8 +51,9 @@ void schema_version_shmem_init(void *at, bool found)
 	pg_atomic_init_u64(&shared->watched_at, 0);
 	pg_atomic_init_u64(&shared->lag_start, 0);
 	pg_atomic_init_u64(&shared->lag_end, 0);
-	pg_atomic_init_u64(&shared->applied_when_watched, 0);
-	pg_atomic_init_u64(&shared->applied_before_lag, 0);
+	for (int slot = 0; slot < DATABASE_SLOTS; slot++)
+		for (int reach = 0; reach < SCHEMA_REACHES; reach++)
+			pg_atomic_init_u64(&shared->replayed_at[slot][reach], 0);
 }
 
 static void raise_index(uint64 index)
@@ -104,15 +110,10 @@ void schema_version_set_lag(bool lags)
 	bool has_lagged = pg_atomic_read_u64(&shared->lag_end) == DT_NOEND;
 
 	if (lags && !has_lagged)
-	{
 		pg_atomic_write_u64(&shared->lag_start, pg_atomic_read_u64(&shared->watched_at));
-		pg_atomic_write_u64(&shared->applied_before_lag,
-							pg_atomic_read_u64(&shared->applied_when_watched));
-	}
 	if (lags != has_lagged)
 		pg_atomic_write_u64(&shared->lag_end, lags ? DT_NOEND : now);
 	pg_write_barrier();
-	pg_atomic_write_u64(&shared->applied_when_watched, nodedb_watermark(PLACEMENT_DEFAULT));
 	pg_atomic_write_u64(&shared->watched_at, now);
 }
 
@@ -136,7 +137,27 @@ bool schema_version_lagged_at(TimestampTz time)
 		   (uint64) time >= pg_atomic_read_u64(&shared->lag_start);
 }
 
-bool schema_version_changed_in_lag(void)
+void schema_version_will_replay(SchemaReach reach)
 {
-	return pg_atomic_read_u64(&shared->changed) > pg_atomic_read_u64(&shared->applied_before_lag);
+	replayed_reaches = Max(replayed_reaches, (int) reach + 1);
+}
+
+void schema_version_settled(void)
+{
+	for (; replayed_reaches > 0; replayed_reaches--)
+	{
+		/* Roles change in the home database. */
+		bool is_shared = replayed_reaches > SCHEMA_REACHES_ALL && databases_current_is_home();
+		TimestampTz now = GetCurrentTimestamp();
+
+		for (Oid slot = 0; slot < DATABASE_SLOTS; slot++)
+			if (is_shared || slot == MyDatabaseId % DATABASE_SLOTS)
+				pg_atomic_write_u64(&shared->replayed_at[slot][replayed_reaches - 1], now);
+	}
+}
+
+bool schema_version_replayed_since(TimestampTz time, SchemaReach reach)
+{
+	return pg_atomic_read_u64(&shared->replayed_at[MyDatabaseId % DATABASE_SLOTS][reach]) >=
+		   (uint64) time;
 }

@@ -46,7 +46,20 @@ extern void schema_version_set_lag(bool lags);
 extern bool schema_version_is_unwatched(void);
 /* Whether the node may have lacked an acknowledged schema change at this recent time. */
 extern bool schema_version_lagged_at(TimestampTz time);
-/* Whether a schema change has become visible since the last period began. */
-extern bool schema_version_changed_in_lag(void);
+
+/* How far the effect of a schema change reaches. */
+typedef enum SchemaReach
+{
+	SCHEMA_REACHES_RELATIONS, /* only statements that name one of its relations */
+	SCHEMA_REACHES_ALL,		  /* any statement, through a type, a function or a role, for example */
+	SCHEMA_REACHES
+} SchemaReach;
+
+/* The current transaction replays such a change. */
+extern void schema_version_will_replay(SchemaReach reach);
+/* A transaction has had its turn, and has sent its invalidations. */
+extern void schema_version_settled(void);
+/* Whether a replayed change of at least this reach may have affected this database since then. */
+extern bool schema_version_replayed_since(TimestampTz time, SchemaReach reach);
 
 #endif

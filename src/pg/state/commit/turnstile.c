@@ -18,6 +18,7 @@
  */
 #include "turnstile.h"
 
+#include "schema_version.h"
 #include "state/worker/database_workers.h"
 #include "state/replica/snapshot_history.h"
 #include "state/worker/workers.h"
@@ -278,6 +279,7 @@ void turnstile_at_resource_release(ResourceReleasePhase phase, bool is_commit, b
 	if (ticket == 0 || phase != RESOURCE_RELEASE_LOCKS || !is_top_level)
 		return;
 	left_ticket = 0;
+	schema_version_settled();
 	if (pg_atomic_read_u64(&nodedb_shared->applier_committing) != ticket)
 		return;
 	(void) pg_atomic_compare_exchange_u64(&nodedb_shared->applier_committing, &ticket, 0);
