@@ -362,8 +362,9 @@ coverage:
 .PHONY: coverage-programs
 coverage-programs: $(COV_BIN)
 
-# Only files added after the first release are formatted.
-FILES ?= $(shell git diff --name-only -M --diff-filter=A e3d79c4 -- 'src/*.[ch]' 'test/*.[ch]')
+# Only files added after the first release are formatted. As in test/lint/lint, a renamed file stays old.
+FILES ?= $(filter-out $(shell git diff --name-only -M --diff-filter=R e3d79c4 d54317d8), \
+	$(shell git diff --name-only -M --diff-filter=A e3d79c4 -- 'src/*.[ch]' 'test/*.[ch]'))
 format:
 	@command -v clang-format-14 >/dev/null || test/deps
 	$(if $(strip $(FILES)),clang-format-14 -i $(FILES),@echo "no new file; name files by FILES=")
