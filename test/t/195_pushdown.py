@@ -137,6 +137,27 @@ def a_statement_sees_its_own_changes_of_settings(c):
 
 
 @test
+def built_in_functions_see_a_setting_that_a_function_changes(c):
+    for setting, value, condition in (
+            ("timezone", "America/Lima", "extract(hour FROM at) > 8"),
+            ("timezone", "America/Lima", "id::text || to_char(now(), 'TZ') ~ 'JST'"),
+            ("timezone", "America/Lima", "id::text || current_time::text ~ '[+]09'"),
+            ("datestyle", "ISO", "at::text ~ '^01'"),
+            ("datestyle", "ISO", "at || '!' ~ '^01'"),
+            ("extra_float_digits", "-9", "length((id / 11::float8)::text) > 12")):
+        scan = f"FROM invoice WHERE tenant = 1 AND id < 30 AND {condition} ORDER BY id"
+        compare(c, f"""
+            CREATE OR REPLACE FUNCTION adjust() RETURNS text LANGUAGE plpgsql
+                AS $$BEGIN RETURN set_config('{setting}', '{value}', true); END$$;
+            SELECT id, adjust() {scan};
+            SELECT id, ({condition})::text, adjust() FROM invoice WHERE tenant = 1 AND id < 30
+                ORDER BY id;
+            SELECT (SELECT count(*) FROM invoice WHERE id < 30 AND id > n AND {condition}), adjust()
+                FROM generate_series(1, 2) n""")
+    check(c, "SELECT adjust(), id FROM invoice WHERE at < now() AND total = 70.7 ORDER BY id", 8)
+
+
+@test
 def aggregates_are_partial_whatever_the_estimate(c):
     check(c, "SELECT date_trunc('month', at), count(*) FROM invoice GROUP BY 1"
           " HAVING count(*) > 9 ORDER BY 1 LIMIT 3", 16, "Aggregate")

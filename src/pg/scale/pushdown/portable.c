@@ -264,6 +264,42 @@ bool portable_is_input(Node *expression)
 		   !expression_returns_set(expression) && portable_type(exprType(expression));
 }
 
+static bool reads_settings(Oid function, void *node)
+{
+	switch (function)
+	{
+		case F_NOW:
+		case F_TRANSACTION_TIMESTAMP:
+		case F_STATEMENT_TIMESTAMP:
+			return false;
+		case F_QUOTE_IDENT:
+		case F_ANYTEXTCAT: /* the planner turns these into conversions to text */
+		case F_TEXTANYCAT:
+		case F_QUOTE_LITERAL_ANYELEMENT:
+		case F_QUOTE_NULLABLE_ANYELEMENT:
+			return true;
+		default:
+			return func_volatile(function) == PROVOLATILE_STABLE &&
+				   (!varies_by_row(node, NULL) || !is_node_bound_function(function, node));
+	}
+}
+
+/* Some output functions are immutable, although they use extra_float_digits or bytea_output. */
+static bool has_fixed_text(Oid type)
+{
+	return type == INT2OID || type == INT4OID || type == INT8OID || type == NUMERICOID ||
+		   type == UUIDOID || type == TEXTOID || type == VARCHAROID || type == JSONBOID;
+}
+
+bool portable_node_reads_settings(Node *node)
+{
+	if (IsA(node, SQLValueFunction))
+		return ((SQLValueFunction *) node)->type != TIMESTAMPTZOID;
+	if (IsA(node, CoerceViaIO) && !has_fixed_text(exprType((Node *) ((CoerceViaIO *) node)->arg)))
+		return true;
+	return check_functions_in_node(node, reads_settings, node);
+}
+
 bool portable_has_parameter(Node *node, void *context)
 {
 	return node != NULL &&

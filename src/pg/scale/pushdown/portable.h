@@ -30,6 +30,9 @@ extern bool portable_has_parameter(Node *node, void *context);
 /* Whether the coordinator can evaluate the expression once, before the first row. */
 extern bool portable_is_input(Node *expression);
 
+/* Whether one node of an expression may use a setting on a replica, or as part of an input. */
+extern bool portable_node_reads_settings(Node *node);
+
 /*
  * Copy a tree of portable nodes, with external parameters in the place of its inputs. Parameter n
  * stands for the nth element of *inputs. *lazy_inputs are the positions, from 0, of those that must

@@ -6,6 +6,8 @@
  */
 #include "settings.h"
 
+#include "portable.h"
+
 #include "state/member/cluster_version.h"
 #include "scale/remote/protocol.h"
 #include "util/rights.h"
@@ -108,7 +110,8 @@ const char *fragment_settings_apply(const List *settings)
 typedef struct SettingUse
 {
 	bool may_read;
-	Oid writer; /* a volatile function. Another one may be an inlined reader. */
+	bool asks_built_ins; /* this takes a second pass, which few queries need */
+	Oid writer;			 /* a volatile function. Another one may be an inlined reader. */
 } SettingUse;
 
 static bool note_setting_use(Oid function, void *context)
@@ -128,17 +131,23 @@ static bool note_setting_use(Oid function, void *context)
 	return function == F_SET_CONFIG || (use->may_read && OidIsValid(use->writer));
 }
 
-static bool finds_setting_change(Node *node, void *use)
+static bool finds_setting_change(Node *node, SettingUse *use)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, finds_setting_change, use, 0);
 	return check_functions_in_node(node, note_setting_use, use) ||
+		   (use->asks_built_ins && portable_node_reads_settings(node)) ||
 		   expression_tree_walker(node, finds_setting_change, use);
 }
 
 bool fragment_settings_may_change(Query *query)
 {
-	return finds_setting_change((Node *) query, &(SettingUse){0});
+	SettingUse use = {0};
+
+	if (finds_setting_change((Node *) query, &use))
+		return true;
+	use.asks_built_ins = true;
+	return OidIsValid(use.writer) && finds_setting_change((Node *) query, &use);
 }
