@@ -165,6 +165,34 @@ def schema_changes_continue_from_the_last_value(c):
 
 
 @test
+def a_rollback_of_privileges_keeps_the_drawn_values(c):
+    c.execute(1, "CREATE ROLE drawer; CREATE SCHEMA granted; CREATE SEQUENCE granted.ordered;"
+              " CREATE SEQUENCE granted.ranged CACHE 2")
+    for sequence in "granted.ordered", "granted.ranged":
+        values = []
+        for command in (f"GRANT USAGE ON {sequence} TO drawer",
+                        "REVOKE ALL ON ALL SEQUENCES IN SCHEMA granted FROM drawer",
+                        "GRANT USAGE ON SCHEMA granted TO drawer",
+                        "ALTER SCHEMA granted OWNER TO drawer"):
+            for node in c:
+                with c.connect(node) as s:
+                    s.execute("BEGIN; SAVEPOINT s")
+                    for undo in "ROLLBACK TO s", "ROLLBACK":
+                        s.execute(command)
+                        values.append(s.value("SELECT nextval($1)", sequence))
+                        s.execute(undo)
+                equal(len(set(values)), len(values), f"{command}: {values}")
+        # These commands lock the sequence's row, so only their transaction can take values.
+        for there, back in (("SCHEMA granted RENAME TO g", "SCHEMA g RENAME TO granted"),
+                            (f"SEQUENCE {sequence} OWNER TO drawer",
+                             f"SEQUENCE {sequence} OWNER TO postgres")):
+            values.append(c.value(2, f"ALTER {there}; ALTER {back}; SELECT"
+                                  f" max(nextval('{sequence}')) FROM generate_series(1, 999)"))
+        values += map(str, draw(c, sequence, 3))
+        equal(len(set(values)), len(values), str(values))
+
+
+@test
 def cached_sequences_keep_their_ranges(c):
     c.execute(1, "CREATE SEQUENCE cached CACHE 2")
     c.wait_caught_up()

@@ -7,6 +7,7 @@
  * 1. `mine` is true whenever this transaction may hold the lock of the sequence's row in nodedb.sequences: every command that changes that row also
  *    changes pg_class, pg_sequence or, for a renamed schema, pg_namespace. A session whose own lock is in the way must not wait for the worker.
  * 2. An invalidation marks, and never moves, an entry.
+ * 3. A change of privileges does not set `mine`, because a rollback would then undo nextval(). It does not block the worker.
  */
 #include "sequence_internal.h"
 
@@ -21,6 +22,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_sequence.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
@@ -30,6 +32,7 @@
 
 static HTAB *infos = NULL;
 static bool any_mine = false;
+static bool renames_schemas = false;	/* this transaction */
 
 static void
 forget_where(Oid relid, bool only_mine)
@@ -63,6 +66,13 @@ info_end_of_transaction(void)
 	if (any_mine)
 		forget_where(InvalidOid, true);
 	any_mine = false;
+	renames_schemas = false;
+}
+
+void
+info_note_schema_rename(void)
+{
+	renames_schemas = true;
 }
 
 void
@@ -99,7 +109,7 @@ look_up(SequenceInfo *info)
 		return false;
 	class = (Form_pg_class) GETSTRUCT(tuple);
 	is_sequence = class->relkind == RELKIND_SEQUENCE;
-	info->mine = is_mine(tuple);
+	info->mine = is_mine(tuple) && CheckRelationOidLockedByMe(info->oid, ShareRowExclusiveLock, true);
 	info->replicated = class->relpersistence == RELPERSISTENCE_PERMANENT;
 	strlcpy(info->name, NameStr(class->relname), NAMEDATALEN);
 	namespace = class->relnamespace;
@@ -123,7 +133,7 @@ look_up(SequenceInfo *info)
 	tuple = SearchSysCache1(NAMESPACEOID, ObjectIdGetDatum(namespace));
 	if (!HeapTupleIsValid(tuple))
 		return false;
-	info->mine |= is_mine(tuple);
+	info->mine |= renames_schemas && is_mine(tuple);
 	strlcpy(info->schema, NameStr(((Form_pg_namespace) GETSTRUCT(tuple))->nspname), NAMEDATALEN);
 	ReleaseSysCache(tuple);
 

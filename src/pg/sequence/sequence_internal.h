@@ -103,6 +103,7 @@ typedef struct SequenceInfo
 /* NULL: no such sequence. The pointer lasts as long as the session; its facts until the next invalidation. */
 extern SequenceInfo *info_get(Oid sequence);
 extern void info_end_of_transaction(void);
+extern void info_note_schema_rename(void);	/* call it before the command runs */
 extern void info_forget_drawn(void);	/* DISCARD SEQUENCES */
 /* Are sequences of this database leased here and now? Not before there is a cluster, and not in the applier. */
 extern bool sequences_active(void);

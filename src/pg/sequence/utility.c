@@ -331,6 +331,8 @@ run_noted(UtilityCall *call)
 	{
 		if (IsA(pstmt->utilityStmt, AlterSeqStmt))
 			prepare_alter((AlterSeqStmt *) pstmt->utilityStmt);
+		if (IsA(pstmt->utilityStmt, RenameStmt) && ((RenameStmt *) pstmt->utilityStmt)->renameType == OBJECT_SCHEMA)
+			info_note_schema_rename();
 		run(call);
 		/* CALL and DO may have ended the transaction; commands that concern sequences do not. */
 		if (IsTransactionState())
