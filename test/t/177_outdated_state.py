@@ -64,6 +64,19 @@ def an_old_version_is_not_locked_after_its_key_is_gone(c):
 
 
 @test
+def key_share_returns_the_old_version_of_a_row_without_a_key(c):
+    for own_change, final in ("SELECT", "2"), ("UPDATE t SET v = 3", "3"):
+        for session in sessions(c, "v int", "INSERT INTO t VALUES (1); CREATE TABLE child ()"):
+            session.execute("BEGIN; DECLARE k CURSOR FOR SELECT v FROM t WHERE v = 1 FOR KEY SHARE")
+            c.execute(2, "UPDATE t SET v = 2")
+            session.execute(own_change)
+            equal(session.execute("FETCH ALL k"), [("1",)], own_change)
+            fails("55P03", c.execute, 3, "TABLE t FOR UPDATE NOWAIT")
+            session.execute("INSERT INTO child DEFAULT VALUES; COMMIT")
+            equal(c.value(2, "TABLE t"), final)
+
+
+@test
 def a_row_of_plain_columns_fits_on_all_nodes(c):
     c.execute(1, "CREATE TABLE source AS SELECT 'x' AS short, repeat('abc', 100000) AS long")
     outcomes = []

@@ -74,6 +74,8 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 {
 	TM_Result	result;
 	ItemPointerData copied;
+	ItemPointerData requested;
+	LockTupleMode needed;
 
 	/* A subscription locks a copy of the scanned slot, and the copy of a remote row's slot has no TID. */
 	if (unlikely(!ItemPointerIsValid(tid)) && tid == &slot->tts_tid && !TTS_EMPTY(slot))
@@ -83,10 +85,19 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 	}
 	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT)
 		return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
-	mode = needed_mode(rel, tid, slot, mode);
-	result = lock_with_cluster(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+	requested = *tid;
+	needed = needed_mode(rel, tid, slot, mode);
+	result = lock_with_cluster(rel, tid, snapshot, slot, cid, needed, wait_policy, flags, tmfd);
 	row_locks_after(result);
 	if (result == TM_Ok)
-		writeset_row_lock(rel, slot, mode);
-	return result;
+		writeset_row_lock(rel, slot, needed);
+	if (needed == mode || (result != TM_Ok && result != TM_SelfModified) || !tmfd->traversed)
+		return result;
+
+	/*
+	 * The stronger lock has followed updates that KEY SHARE ignores, so the statement would recheck or skip the row. The newest version
+	 * is now locked or changed by this transaction, and heap can tell which version the requested mode returns.
+	 */
+	*tid = requested;
+	return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 }
