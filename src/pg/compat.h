@@ -273,7 +273,10 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define PG_BITMAP_ARGUMENTS scan, page, slot
 #define pg_set_bitmap_next_block(am, function) ((am)->scan_bitmap_next_block = (function))
 #define pg_bitmap_next_block(am, scan, page) (am)->scan_bitmap_next_block(scan, page)
+/* After a change of an attribute in a tuple descriptor. */
+#define pg_attribute_changed(desc, position) ((void) 0)
 #else
+#define pg_attribute_changed(desc, position) populate_compact_attribute(desc, position)
 #define pg_primary_key(rel) RelationGetPrimaryKeyIndex(rel, false)
 #define pg_show_process() (pgstat_bestart_initial(), pgstat_bestart_final())
 #define pg_update_relstats(rel, pages, tuples) \

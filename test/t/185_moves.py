@@ -153,6 +153,24 @@ def rows_are_stored_as_on_the_source(c):
 
 
 @test
+def toasted_values_of_a_plain_column_are_moved(c):
+    def noise(size):
+        return f"(SELECT string_agg(md5(i::text), '') FROM generate_series(1, {size // 32}) i)"
+
+    make(c, "CREATE TABLE flat (id int PRIMARY KEY, a text, b text)", place_in_group("flat"))
+    leaving, staying, target = next_move(c)
+    c.execute(staying, f"INSERT INTO flat VALUES (1, {noise(64000)}), (2, repeat('abc', 900000)),"
+              f" (3, {noise(6400)}), (4, 'short')")
+    make(c, "ALTER TABLE flat ALTER a SET STORAGE PLAIN, ALTER b SET STORAGE PLAIN")
+    replicas.move(c, GROUP, leaving, target)
+    # The third value is inline only on the new replica, where the row then has no room for another.
+    for node, size in (staying, 6400), (target, 64), (leaving, 32):
+        c.execute(node, f"UPDATE flat SET b = {noise(size)}")
+        check_replicas(c, ["flat"])
+    make(c, "DROP TABLE flat")
+
+
+@test
 def changes_after_the_snapshot_are_replayed(c):
     leaving, staying, target = next_move(c)
     with moving(c, leaving, target, "move-loaded"):

@@ -190,8 +190,7 @@ static void insert_row(ApplyTable *table, const WireValue *tuple, const char *ac
 	apply_remove_conflicts(table, table->changed, NULL);
 	log_row(table, table->changed, action);
 	apply_fit_values(table->changed);
-	GetHeapamTableAmRoutine()->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true),
-											TABLE_INSERT_NO_LOGICAL, NULL);
+	apply_fit_insert(table->rel, table->changed, TABLE_INSERT_NO_LOGICAL);
 	apply_insert_index_entries(table, table->changed, NULL, false, false);
 	ExecClearTuple(table->changed);
 	CommandCounterIncrement();

@@ -7,6 +7,7 @@
  * 3. A row still in doubt, of a local transaction that must lose, is waited for. docs/internals/rules.md, rule 8, makes the wait end.
  * 4. Exactly one row is found, by an index or byte for byte; none is damage. A table that is known to be damaged is the exception (apply_repair.c).
  */
+#include "apply_fit.h"
 #include "apply_internal.h"
 #include "apply_repair.h"
 #include "similar_row.h"
@@ -359,21 +360,23 @@ Oid			apply_concurrently_refreshed = InvalidOid;
 
 static void store_batch(ApplyTable *table)
 {
-	CommandId	cid;
+	bool		one_by_one = table->n_batch == 1;
 	/* As in PostgreSQL's REFRESH, older snapshots must see the new rows, because the old ones are gone. */
 	bool		is_refreshed = table->rel->rd_rel->relkind == RELKIND_MATVIEW && table->rel->rd_newRelfilelocatorSubid != InvalidSubTransactionId;
 	int			options = is_refreshed && RelationGetRelid(table->rel) != apply_concurrently_refreshed ? TABLE_INSERT_FROZEN : 0;
 
 	for (int i = 0; i < table->n_batch; i++)
+	{
 		apply_remove_conflicts(table, table->batch[i], NULL);
-	cid = GetCurrentCommandId(true);
+		one_by_one = one_by_one || apply_fit_needs_toast(table->batch[i]);
+	}
 	if (XLogLogicalInfoActive() && (table->moving || is_refreshed || ddl_refills()))
+		options |= TABLE_INSERT_NO_LOGICAL;
+	if (one_by_one || (options & TABLE_INSERT_NO_LOGICAL))
 		for (int i = 0; i < table->n_batch; i++)
-			heap->tuple_insert(table->rel, table->batch[i], cid, options | TABLE_INSERT_NO_LOGICAL, NULL);
-	else if (table->n_batch == 1)
-		heap->tuple_insert(table->rel, table->batch[0], cid, options, NULL);
+			apply_fit_insert(table->rel, table->batch[i], options);
 	else
-		heap->multi_insert(table->rel, table->batch, table->n_batch, cid, options, NULL);
+		heap->multi_insert(table->rel, table->batch, table->n_batch, GetCurrentCommandId(true), options, NULL);
 	for (int i = 0; i < table->n_batch; i++)
 	{
 		apply_insert_index_entries(table, table->batch[i], table->batch_sent[i], false, false);
@@ -802,7 +805,7 @@ static void keep_stored_identity(ApplyTable *table)
 /* heap_update() cannot hide a change from logical decoding. The new version may share TOAST values with the old one, so it comes first. */
 static void replace_without_decoding(ApplyTable *table, const NdReader *sent)
 {
-	heap->tuple_insert(table->rel, table->changed, GetCurrentCommandId(true), TABLE_INSERT_NO_LOGICAL, NULL);
+	apply_fit_insert(table->rel, table->changed, TABLE_INSERT_NO_LOGICAL);
 	if (apply_delete_without_identity(table->rel, &table->found->tts_tid) != TM_Ok)
 		apply_damaged(table, "another transaction has changed a row that is being loaded");
 	apply_insert_index_entries(table, table->changed, sent, false, false);
@@ -810,7 +813,6 @@ static void replace_without_decoding(ApplyTable *table, const NdReader *sent)
 
 void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, const WireValue *tuple)
 {
-	TM_FailureData failure;
 	LockTupleMode mode = LockTupleExclusive;
 	TU_UpdateIndexes update_indexes = (TU_UpdateIndexes) 0;
 	bool		is_hot = false;
@@ -839,8 +841,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 			replace_without_decoding(table, sent);
 			break;
 		}
-		result = heap->tuple_update(table->rel, &table->found->tts_tid, table->changed, GetCurrentCommandId(true),
-											InvalidSnapshot, InvalidSnapshot, true, &failure, &mode, &update_indexes);
+		result = apply_fit_update(table->rel, &table->found->tts_tid, table->changed, &mode, &update_indexes);
 		is_hot = !pg_changed_indexes(update_indexes) || pg_changed_summaries(update_indexes);
 	} while (!changed_here(table, result, "update"));
 	if (search == tuple)
