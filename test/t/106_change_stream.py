@@ -4,6 +4,7 @@ import shutil
 
 from harness import equal, fails, fixture, long_test, main, needs, poll, setup, test
 from pq import Connection
+from scenario import local, release, stop_applier, stopped
 import untidy
 
 setup(nodes=3, conf=["wal_level = logical", "wal_writer_delay = 10ms",
@@ -116,6 +117,33 @@ def published_shards_are_not_dropped(c):
 
 def ids(subscriber, table):
     return subscriber.value("SELECT string_agg(id::text, ' ' ORDER BY id) FROM " + table)
+
+
+@test
+def a_new_slot_on_a_lagging_node_omits_earlier_commits(c):
+    c.execute(1, "CREATE TABLE early (n int)")
+    for command in ("SELECT pg_create_logical_replication_slot('seen', 'test_decoding')",
+                    "CREATE_REPLICATION_SLOT seen LOGICAL test_decoding NOEXPORT_SNAPSHOT"):
+        with Connection(c.dsn(2) + " replication=database") as creator:
+            pid = creator.value("SELECT pg_backend_pid()")
+            stop_applier(c, 2, "apply-read")
+            c.execute(1, "INSERT INTO early VALUES (1)")
+            stopped(c, 2, "apply-read")
+            creator.send(command)
+            poll("the slot, or a wait", lambda: local(
+                c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND query ~ 'seen'"
+                " AND wait_event_type IN ('Client', 'Extension')", pid))
+            stop_applier(c, 2, "")
+            release(c, 2, "apply-read")
+            creator.result()
+        c.execute(2, "INSERT INTO early VALUES (2)")
+        poll("the later row", lambda: c.value(
+            2, "SELECT 1 FROM pg_logical_slot_peek_changes('seen', NULL, NULL) WHERE data ~ ':2'"))
+        seen = changes(c, 2)
+        c.execute(2, "SELECT pg_drop_replication_slot('seen')")
+        equal([line for line in seen if "early" in line],
+              ["table public.early: INSERT: n[integer]:2"], command)
+    c.execute(1, "DROP TABLE early")
 
 
 @test

@@ -1,5 +1,5 @@
 /*
- * functions.c: SQL functions for cluster-wide replication slots.
+ * functions.c: SQL functions for replication slots.
  */
 #include "slots.h"
 
@@ -28,6 +28,9 @@
 
 PG_FUNCTION_INFO_V1(nodedb_create_slot);
 PG_FUNCTION_INFO_V1(nodedb_drop_slot);
+
+/* For ../redirect/redirect.c. */
+extern Datum slots_create_local(PG_FUNCTION_ARGS);
 
 typedef struct Request
 {
@@ -194,4 +197,12 @@ Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 						errmsg("cluster-wide replication slot \"%s\" does not exist", name)));
 	slots_drop(name, false);
 	PG_RETURN_VOID();
+}
+
+/* Replaces pg_create_logical_replication_slot(). A cluster-wide slot records where it begins. */
+Datum slots_create_local(PG_FUNCTION_ARGS)
+{
+	if (MyBackendType != B_BG_WORKER)
+		slots_await_earlier_commits();
+	return pg_create_logical_replication_slot(fcinfo);
 }

@@ -9,6 +9,7 @@
 #include "internal.h"
 #include "state/commit/ledger.h"
 #include "placement.h"
+#include "session/read.h"
 #include "shmem.h"
 #include "decoding.h"
 #include "state/commit/wal_mark.h"
@@ -95,6 +96,12 @@ bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent)
 }
 
 /* ---- several data groups ---- */
+
+void slots_await_earlier_commits(void)
+{
+	for (NdGroupId group = 1; group <= placement_groups(); group++)
+		read_await_group(group);
+}
 
 bool slots_need_barriers(void)
 {

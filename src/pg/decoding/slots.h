@@ -24,6 +24,8 @@ typedef struct ClusterSlot
 	uint64 begins;
 } ClusterSlot;
 
+/* Wait until this node has the commits that a read would see, which a new slot must not send. */
+extern void slots_await_earlier_commits(void);
 /* Whether a slot that is created now uses barriers, because there are several data groups. */
 extern bool slots_need_barriers(void);
 /* Whether they are needed, but the extension's version lacks them. This works like slots_find(). */

@@ -33,6 +33,7 @@
 /* libpq-be.h would include GSSAPI headers, which may not be installed. */
 #undef ENABLE_GSS
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "libpq/libpq.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -43,6 +44,7 @@
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "storage/fd.h"
+#include "storage/standby.h"
 #include "tcop/tcopprot.h"
 #include "utils/snapmgr.h"
 
@@ -383,17 +385,45 @@ static void refuse_new_slot(void)
 	whole_node_refuse();
 }
 
+/*
+ * A node that lags has created the slot before it applied some acknowledged commits. Move the slot
+ * past them, and return its new position. The slot must have no snapshot, which would lack them too.
+ */
+static XLogRecPtr skip_earlier_commits(void)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	bool is_persistent = MyReplicationSlot->data.persistency == RS_PERSISTENT;
+	XLogRecPtr start;
+
+	/* PostgreSQL drops such a slot after an error. */
+	if (is_persistent)
+		MyReplicationSlot->data.persistency = RS_EPHEMERAL;
+	StartTransactionCommand();
+	slots_await_earlier_commits();
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	start = LogStandbySnapshot();
+	XLogFlush(start);
+	LogicalConfirmReceivedLocation(start);
+	if (is_persistent)
+		ReplicationSlotPersist();
+	return start;
+}
+
 /* Rewrite the result row of CREATE_REPLICATION_SLOT: name, position, snapshot and plugin. */
 static int put_new_slot(const char *data, size_t len)
 {
 	StringInfoData row;
 	StringInfoData changed;
 	char position[32];
+	XLogRecPtr start = InvalidXLogRecPtr;
 	int n;
 	int result;
 
 	if (nodedb_stream_positions == POSITIONS_LOG)
 		check_new_slot();
+	if (!IsTransactionState() && !RecoveryInProgress())
+		start = skip_earlier_commits();
 	initStringInfo(&row);
 	appendBinaryStringInfo(&row, data, len);
 	pq_beginmessage(&changed, 'D');
@@ -405,9 +435,10 @@ static int put_new_slot(const char *data, size_t len)
 		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
 
 		if (i == 1 && nodedb_stream_positions == POSITIONS_LOG)
+			start = position_of_new_slot();
+		if (i == 1 && start != InvalidXLogRecPtr)
 		{
-			size = snprintf(position, sizeof(position), "%X/%X",
-							LSN_FORMAT_ARGS(position_of_new_slot()));
+			size = snprintf(position, sizeof(position), "%X/%X", LSN_FORMAT_ARGS(start));
 			value = position;
 		}
 		else if (i == 2 && value != NULL)

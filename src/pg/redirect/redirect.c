@@ -58,6 +58,8 @@ extern Replacement blocking_pids_list, blocking_pids_include;
 extern Replacement listing_index_definition, listing_partition_tree;
 /* notify/messages.c */
 extern Replacement messages_emit, messages_set_origin;
+/* decoding/functions.c */
+extern Replacement slots_create_local;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size, sizes_relation_filepath;
@@ -144,6 +146,7 @@ static const Redirection redirections[] = {
 	{F_EMIT_TEXT_MESSAGE, messages_emit, SINCE_0_7},
 	{F_EMIT_BYTEA_MESSAGE, messages_emit, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, messages_set_origin, SINCE_0_7},
+	{F_PG_CREATE_LOGICAL_REPLICATION_SLOT, slots_create_local, SINCE_0_7},
 };
 
 static PGFunction originals[lengthof(redirections)];
