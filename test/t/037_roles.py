@@ -250,6 +250,21 @@ def what_others_depend_on(c):
     same_roles(c)
 
 
+@test
+def temporary_tables_of_another_database_keep_their_owner(c):
+    c.execute(1, "CREATE DATABASE elsewhere")
+    for database in "elsewhere", untidy.DATABASE:
+        c.execute(1, "CREATE ROLE visitor LOGIN")
+        with connect(c, 2, database, "visitor") as visitor:
+            visitor.execute("CREATE TEMP TABLE notes (n int)")
+            fails("2BP01", c.execute, 1, "DROP ROLE visitor")
+            fails("2BP01", give, c, 3, "DROP ROLE visitor")
+            visitor.execute("DROP TABLE notes")
+            c.execute(1, "DROP ROLE visitor")
+        equal(roles(c, "^visitor"), [[], [], []])
+    c.execute(1, "DROP DATABASE elsewhere")
+
+
 def told(c, what, condition):
     """The lease workers tell at their start, and each minute; of roles when the cluster has agreed
     on its version."""

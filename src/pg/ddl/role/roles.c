@@ -21,6 +21,7 @@
 #include "ddl/reserve.h"
 #include "ddl/schema_keys.h"
 #include "internal.h"
+#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "role_local.h"
@@ -54,6 +55,8 @@
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
 #include "utils/acl.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -279,16 +282,50 @@ static void find_temporary_dependents(void *arg)
 	d->in_session = SPI_processed > 0;
 }
 
+static bool has_temporary_schema(Oid database)
+{
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		PGPROC *proc = &ProcGlobal->allProcs[i];
+
+		if (proc->databaseId == database && OidIsValid(proc->tempNamespaceId) &&
+			BackendPidGetProc(proc->pid) == proc)
+			return true;
+	}
+	return false;
+}
+
+/* This process cannot read the catalogs of another database, so it can only tell what is possible. */
+static bool may_have_temporary_dependents_elsewhere(Oid role)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(SharedDependRelationId, InvalidOid, Anum_pg_shdepend_refobjid, role);
+	bool found = false;
+	HeapTuple row;
+
+	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(row);
+
+		found = form->refclassid == AuthIdRelationId && OidIsValid(form->dbid) &&
+				form->dbid != MyDatabaseId && has_temporary_schema(form->dbid);
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
 /*
  * Do permanent objects on this node depend on the role? If temporary ones do, return false:
- * PostgreSQL then refuses the command, and local_conflicts.c terminates the session.
+ * PostgreSQL then refuses the command, and local_conflicts.c terminates the session. It cannot find
+ * a session of another database, so that refusal must reach the origin before the commit.
  */
 static bool is_needed_here(Oid role, char **objects)
 {
 	Dropped d = {.role = role};
 	char *more;
 
-	if (!checkSharedDependencies(AuthIdRelationId, role, objects, &more))
+	if (!checkSharedDependencies(AuthIdRelationId, role, objects, &more) ||
+		(apply_prepares && may_have_temporary_dependents_elsewhere(role)))
 		return false;
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_internal(find_temporary_dependents, &d);
