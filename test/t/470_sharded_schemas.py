@@ -1352,6 +1352,25 @@ def disabled_foreign_keys_stay_disabled(c):
 
 
 @test
+def disabled_triggers_do_not_check_deferrable_keys(c):
+    with schema(c, "untested", """CREATE TABLE a (t int, n int, PRIMARY KEY (t, n) DEFERRABLE);
+            CREATE TABLE b (t int, n int UNIQUE DEFERRABLE INITIALLY DEFERRED);
+            ALTER TABLE a DISABLE TRIGGER ALL; ALTER TABLE b DISABLE TRIGGER ALL""") as p:
+        p.shard("a", "b")
+        for table in "a", "b":
+            insert = f"INSERT INTO {table} VALUES (1, %d), (3, %d), (3, %d)"
+            p.run(insert % (1, 1, 1), f"ALTER TABLE {table} ENABLE TRIGGER ALL")
+            p.fail("23505", insert % (0, 2, 2), f"INSERT INTO {table} VALUES (1, 1)")
+            p.run("SET session_replication_role = replica", insert % (3, 3, 3),
+                  "RESET session_replication_role", f"ALTER TABLE {table} DISABLE TRIGGER USER")
+            p.fail("23505", insert % (0, 2, 2))
+            p.run(f"ALTER TABLE ONLY {table} DISABLE TRIGGER ALL", insert % (4, 4, 4),
+                  f"TABLE {table}", f"SELECT * FROM {table} WHERE n = 4")
+            c.execute(2, f"INSERT INTO untested.{table} VALUES (1, 4), (3, 4)")
+        p.run("DROP TABLE a, b")
+
+
+@test
 def resharding_keeps_an_indexs_search_path_and_reports_dropped_checks(c):
     function = ("CREATE FUNCTION %s(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
                 " AS 'BEGIN RETURN %s($1); END';")

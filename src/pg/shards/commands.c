@@ -76,6 +76,14 @@ static bool changes_options(const AlterTableCmd *cmd)
 	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
 }
 
+/* PostgreSQL passes these on to a partition's triggers, except for those of deferrable keys. */
+static bool switches_triggers(const AlterTableCmd *cmd)
+{
+	return cmd->subtype == AT_EnableTrigAll || cmd->subtype == AT_DisableTrigAll ||
+		   cmd->subtype == AT_EnableTrig || cmd->subtype == AT_DisableTrig ||
+		   cmd->subtype == AT_EnableAlwaysTrig || cmd->subtype == AT_EnableReplicaTrig;
+}
+
 static bool is_replaced(const AlterTableCmd *cmd)
 {
 	const Constraint *constraint = (Constraint *) cmd->def;
@@ -113,6 +121,9 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 	if (cmd->subtype == AT_ChangeOwner)
 		foreach (cell, shards)
 			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
+	else if (switches_triggers(cmd))
+		foreach (cell, shards)
+			ddl_shards_follow_triggers(lfirst_oid(cell), true);
 	else if (cmd->subtype != AT_AddConstraint)
 	{
 		foreach (cell, shards)
@@ -170,7 +181,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(stmt->relation->inh &&
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
-			  cmd->subtype == AT_SetTableSpace)))
+			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
 		if (!is_replaced(cmd))
 			rest.cmds = lappend(rest.cmds, cmd);

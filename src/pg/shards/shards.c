@@ -525,9 +525,27 @@ hand_identity_down(Oid relid, Oid shard)
 	run_part(psprintf("ALTER TABLE %s REPLICA IDENTITY USING INDEX %s", qualified(shard), quote_identifier(get_rel_name(index))));
 }
 
+/* The trigger that checks a deferrable key has no parent, so it is found through its index. */
+static Oid
+parent_of_trigger(const FormData_pg_trigger *trigger)
+{
+	Oid			index = trigger->tgfoid == F_UNIQUE_KEY_RECHECK ? shard_tree_parent(trigger->tgconstrindid) : InvalidOid;
+	Oid			parent = trigger->tgparentid;
+	Relation	rel;
+
+	if (!OidIsValid(index))
+		return parent;
+	rel = table_open(shard_tree_parent(trigger->tgrelid), NoLock);
+	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
+		if (rel->trigdesc->triggers[i].tgfoid == F_UNIQUE_KEY_RECHECK && rel->trigdesc->triggers[i].tgconstrindid == index)
+			parent = rel->trigdesc->triggers[i].tgoid;
+	table_close(rel, NoLock);
+	return parent;
+}
+
 /* PostgreSQL enables the triggers of a new partition's foreign keys, even if the table's are disabled. */
-static void
-hand_trigger_states_down(Oid shard)
+void
+ddl_shards_follow_triggers(Oid shard, bool only_of_keys)
 {
 	Relation	catalog = table_open(TriggerRelationId, RowExclusiveLock);
 	SysScanDesc scan = catalog_scan_by_oid(TriggerRelationId, TriggerRelidNameIndexId, Anum_pg_trigger_tgrelid, shard);
@@ -537,12 +555,15 @@ hand_trigger_states_down(Oid shard)
 	{
 		HeapTuple	copy = heap_copytuple(tuple);
 		Form_pg_trigger trigger = (Form_pg_trigger) GETSTRUCT(copy);
-		HeapTuple	parent = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, trigger->tgparentid);
+		HeapTuple	parent = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, parent_of_trigger(trigger));
 
+		if (only_of_keys && trigger->tgfoid != F_UNIQUE_KEY_RECHECK)
+			continue;
 		if (parent == NULL || ((Form_pg_trigger) GETSTRUCT(parent))->tgenabled == trigger->tgenabled)
 			continue;
 		trigger->tgenabled = ((Form_pg_trigger) GETSTRUCT(parent))->tgenabled;
 		CatalogTupleUpdate(catalog, &copy->t_self, copy);
+		CacheInvalidateRelcacheByRelid(shard);
 	}
 	catalog_scan_end(scan);
 	table_close(catalog, RowExclusiveLock);
@@ -603,7 +624,7 @@ make_partitions(const Sharding *p, const char *options, bool are_prepared)
 		gather_keep(shards[i]);
 		shard_tree_label(shards[i], p->groups[i]);
 		if (shard_tree_is_supported())
-			hand_trigger_states_down(shards[i]);
+			ddl_shards_follow_triggers(shards[i], false);
 		CacheInvalidateRelcacheByRelid(shards[i]);
 		CommandCounterIncrement();
 		hand_identity_down(p->relid, shards[i]);

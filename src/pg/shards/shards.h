@@ -41,6 +41,8 @@ extern void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg));
 /* Run the schema change, and report it to the client. */
 extern void ddl_shards_issue(const Sharding *p);
 extern void ddl_shards_report(const Sharding *p);
+/* Enable or disable a shard's triggers as those of its table are, or only those of its deferrable keys. */
+extern void ddl_shards_follow_triggers(Oid shard, bool only_of_keys);
 pg_noreturn extern void ddl_shards_raise_changed(Oid relid);
 /* Takes (regclass, name, int, regclass). The second function only raises the errors of the first. */
 extern PGDLLEXPORT Datum nodedb_create_distributed_table(PG_FUNCTION_ARGS);

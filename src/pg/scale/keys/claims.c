@@ -5,6 +5,7 @@
  * 1. A transaction that adds or removes a value has a part in group 1.
  * 2. Before it is proposed, a search has found each added value in at most one shard. That search
  *    came after the value's row was stored, and showed group 1 at least up to the *search base*.
+ *    As in PostgreSQL, a deferrable key does not check a value for which its trigger is disabled.
  * 3. Its part in group 1 writes each added value, and reads it as of the search base. So of two
  *    transactions that add a value, the later one has either seen the other's row or is aborted.
  * 4. With too many values, the table's *gate* stands for them. All other claims share the gate.
@@ -119,6 +120,8 @@ static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 
 	if (!keys_index_values(rel, part->index, row, values, nulls))
 		return false;
+	if (!key_timing_is_checked(rel, part))
+		return true;
 	initStringInfo(&value);
 	serialize_value(&value, part->key->columns, values, nulls);
 	claim.hash = keys_value_or_null(part->index, values, nulls);

@@ -6,6 +6,8 @@
 #include "access/htup_details.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_constraint.h"
+#include "commands/trigger.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
@@ -70,4 +72,22 @@ bool key_timing_is_deferred(const GlobalKey *key)
 		if (names_constraint(timing->command, constraint))
 			return timing->command->deferred;
 	return constraint->condeferred;
+}
+
+bool key_timing_is_checked(Relation shard, const ShardKey *part)
+{
+	const TriggerDesc *triggers = part->key->is_deferrable ? shard->trigdesc : NULL;
+	char silent = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA
+					  ? TRIGGER_FIRES_ON_ORIGIN
+					  : TRIGGER_FIRES_ON_REPLICA;
+
+	for (int i = 0; triggers != NULL && i < triggers->numtriggers; i++)
+	{
+		const Trigger *trigger = &triggers->triggers[i];
+
+		if (trigger->tgfoid == F_UNIQUE_KEY_RECHECK &&
+			trigger->tgconstrindid == part->index->indexoid)
+			return trigger->tgenabled != TRIGGER_DISABLED && trigger->tgenabled != silent;
+	}
+	return true;
 }
