@@ -83,6 +83,7 @@
 #define pg_rights_of(item) ((item)->p_rte)
 #define pg_plan_wants_rights(plan, wanted) ((void) (wanted)) /* they are in its range table */
 #define pg_plan_rights(plan) ((plan)->rtable)
+#define pg_query_rights(query) ((query)->rtable)
 #define pg_copy_defaults(cstate, rel) ((cstate)->num_defaults)
 #define pg_copy_default_of(cstate, i) ((cstate)->defmap[i] + 1)
 #define pg_copy_has_default(cstate, i) true
@@ -144,6 +145,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_rights_of(item) ((item)->p_perminfo)
 #define pg_plan_wants_rights(plan, wanted) ((plan)->permInfos = list_make1(wanted))
 #define pg_plan_rights(plan) ((plan)->permInfos)
+#define pg_query_rights(query) ((query)->rteperminfos)
 #define pg_copy_defaults(cstate, rel) RelationGetNumberOfAttributes(rel)
 #define pg_copy_default_of(cstate, i) ((i) + 1)
 #define pg_copy_has_default(cstate, i) ((cstate)->defexprs[i] != NULL)

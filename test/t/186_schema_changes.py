@@ -99,6 +99,32 @@ def a_conversion_reads_the_old_rows_of_its_own_table_or_fails(c):
 
 
 @test
+def a_default_finds_its_new_column_empty(c):
+    compare(c, """
+        CREATE TABLE queue (id int PRIMARY KEY)
+        SELECT nodedb.create_distributed_table('queue', 'id', 4)
+        INSERT INTO queue SELECT generate_series(1, 20)
+        CREATE FUNCTION next_rank() RETURNS int LANGUAGE plpgsql\
+            AS 'BEGIN RETURN (SELECT coalesce(max(rank), 0) + min(step) FROM queue); END'
+        CREATE FUNCTION rank_of(int) RETURNS int LANGUAGE plpgsql AS $$BEGIN RETURN\
+            (SELECT (SELECT q.rank) FROM queue q JOIN queue r USING (id) WHERE id = $1); END$$
+        CREATE FUNCTION first_rank() RETURNS int LANGUAGE plpgsql\
+            AS 'BEGIN RETURN (SELECT rank FROM queue WHERE id = 1); END'
+        SET plan_cache_mode = force_generic_plan
+        ALTER TABLE queue ADD step int DEFAULT 10,\
+            ADD rank int DEFAULT next_rank() + coalesce(rank_of(1), first_rank(), 5)
+        SELECT next_rank(), rank_of(1), first_rank()
+        CREATE FUNCTION late_rows() RETURNS SETOF queue STABLE LANGUAGE sql AS 'TABLE queue'""")
+    same_rows(c, "queue")
+    for rows in "late_rows()", "(SELECT (to_jsonb(q) ->> 'late')::int AS late FROM queue q) s":
+        fails("0A000", c.execute, 1, f"""
+            CREATE FUNCTION next_late() RETURNS int LANGUAGE plpgsql
+                AS $$BEGIN RETURN (SELECT count(late) FROM {rows}); END$$;
+            ALTER TABLE queue ADD late int DEFAULT next_late()""")
+    compare(c, "DROP TABLE queue CASCADE; DROP FUNCTION next_rank, rank_of, first_rank")
+
+
+@test
 def constraints_see_remote_rows(c):
     compare(c, """
         CREATE DOMAIN amount AS int

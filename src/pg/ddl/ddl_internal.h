@@ -51,6 +51,7 @@ typedef struct DdlCommand
 	List	   *rewritten;		/* oids of tables whose rows travel behind the command */
 	List	   *changed_tables; /* oids of tables that it may rewrite, including partitioned ones */
 	List	   *changed_columns;	/* names of their columns that may get new values */
+	List	   *added_columns;	/* names of the new ones */
 
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */

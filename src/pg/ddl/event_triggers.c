@@ -142,6 +142,16 @@ void event_triggers_watch_reads(const DdlCommand *c)
 	current->reads = rewrite_reads_begin(c);
 }
 
+List *event_triggers_adapt_query(Query *query)
+{
+	List *tables = NIL;
+
+	for (const Command *command = current; command != NULL; command = command->outer)
+		if (command->reads != NULL)
+			tables = list_concat(tables, rewrite_reads_adapt(command->reads, query));
+	return tables;
+}
+
 void event_triggers_check_query(const QueryDesc *query)
 {
 	for (const Command *command = current; command != NULL; command = command->outer)

@@ -34,6 +34,7 @@ extern void event_triggers_check_function(Oid function);
 
 /* Until the same point, refuse the queries that would not find the old rows (rewrite_reads.h). */
 extern void event_triggers_watch_reads(const DdlCommand *c);
+extern List *event_triggers_adapt_query(Query *query);
 extern void event_triggers_check_query(const QueryDesc *query);
 
 #endif

@@ -592,7 +592,10 @@ ddl_rewrite_look(DdlCommand *c)
 		else if (cmd->subtype != AT_AddColumn)
 			survey_generation(&s, cmd);
 		else if (!does_nothing(stmt, s.rel, cmd))
+		{
+			c->added_columns = lappend(c->added_columns, ((ColumnDef *) cmd->def)->colname);
 			survey_new_column(&s, (ColumnDef *) cmd->def);
+		}
 	}
 	if (s.ships_rows)
 		c->rewritten = tables_with_rows(s.tables, s.even_if_empty);

@@ -5,8 +5,8 @@
  * one by one, and a branch runs the whole command before it serves a query (branches.c).
  *
  * Invariant: a query returns the old rows or fails. It may use a converted shard if its snapshot
- * shows the new rows, and it reads only columns that keep their values. A new column is the
- * exception: its default may look for a free value, and then finds those of earlier shards.
+ * shows the new rows, and it reads only columns that keep their values. The default of a new
+ * column may look for a free value, so the planner gets NULL in the place of that column.
  */
 #include "rewrite_reads.h"
 
@@ -20,7 +20,11 @@
 #include "access/sysattr.h"
 #include "access/xact.h"
 #include "catalog/pg_inherits.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
+#include "parser/parsetree.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 typedef struct OldFile
 {
@@ -31,6 +35,7 @@ typedef struct OldFile
 struct RewriteReads
 {
 	List *columns; /* the names of those that get new values */
+	List *added;   /* the names of the new ones */
 	HTAB *files;   /* OldFile, for each table that has them */
 };
 
@@ -50,6 +55,7 @@ RewriteReads *rewrite_reads_begin(const DdlCommand *c)
 		return NULL;
 	reads = palloc(sizeof(RewriteReads));
 	reads->columns = c->changed_columns;
+	reads->added = c->added_columns;
 	reads->files = hash_table_create("nodedb files before a rewrite", 16, sizeof(Oid),
 									 sizeof(OldFile), CurrentMemoryContext);
 	foreach (cell, c->changed_tables)
@@ -95,7 +101,7 @@ static bool selects_column(const pg_wanted_rights *table, AttrNumber column)
 	return bms_is_member(column - FirstLowInvalidHeapAttributeNumber, table->selectedCols);
 }
 
-static bool reads_changed_column(const RewriteReads *reads, const PlannedStmt *plan)
+static bool reads_any_column(const RewriteReads *reads, const PlannedStmt *plan, const List *names)
 {
 	ListCell *cell;
 	ListCell *name;
@@ -106,12 +112,104 @@ static bool reads_changed_column(const RewriteReads *reads, const PlannedStmt *p
 
 		if (find_table(reads, table->relid) == NULL)
 			continue;
-		foreach (name, reads->columns)
+		foreach (name, names)
 			if (selects_column(table, InvalidAttrNumber) || /* the whole row */
 				selects_column(table, get_attnum(table->relid, lfirst(name))))
 				return true;
 	}
 	return false;
+}
+
+/* If only some shards of this table, or of this shard's table, are converted, returns another one. */
+static Oid find_old_shard(const RewriteReads *reads, Oid relid)
+{
+	Oid old = InvalidOid;
+	bool has_new = false;
+	ListCell *cell;
+
+	if (find_table(reads, relid) == NULL)
+		return InvalidOid;
+	if (shard_tree_is_shard(relid))
+		relid = shard_tree_parent(relid);
+	foreach (cell, shard_tree_is_sharded(relid) ? find_inheritance_children(relid, NoLock) : NIL)
+		if (is_rewritten(reads, lfirst_oid(cell)))
+			has_new = true;
+		else
+			old = lfirst_oid(cell);
+	return has_new ? old : InvalidOid;
+}
+
+/* A column with a constant default has that value in the old rows too. */
+static bool is_null_in_old_rows(Oid old_shard, const char *name)
+{
+	HeapTuple row = SearchSysCacheCopyAttName(old_shard, name);
+
+	return HeapTupleIsValid(row) && !((Form_pg_attribute) GETSTRUCT(row))->atthasmissing;
+}
+
+typedef struct Adaptation
+{
+	const RewriteReads *reads;
+	List *queries; /* the innermost first */
+	List *old_shards;
+} Adaptation;
+
+static Node *adapt_column(Var *column, const Adaptation *adaptation)
+{
+	const Query *query = list_nth(adaptation->queries, (int) column->varlevelsup);
+	Oid relid = rt_fetch(column->varno, query->rtable)->relid;
+	ListCell *name;
+
+	foreach (name, OidIsValid(relid) ? adaptation->reads->added : NIL)
+		if (column->varattno > 0 && column->varattno == get_attnum(relid, lfirst(name)) &&
+			is_null_in_old_rows(find_old_shard(adaptation->reads, relid), lfirst(name)))
+			return (Node *) makeNullConst(column->vartype, column->vartypmod, column->varcollid);
+	return (Node *) column;
+}
+
+/* rewrite_reads_check() refuses the reads that remain, as of whole rows or in inlined functions. */
+static void forget_column_reads(const Query *query, Adaptation *adaptation)
+{
+	ListCell *cell;
+	ListCell *name;
+
+	foreach (cell, pg_query_rights(query))
+	{
+		pg_wanted_rights *table = lfirst(cell);
+		Oid old = find_old_shard(adaptation->reads, table->relid);
+
+		if (!OidIsValid(old))
+			continue;
+		adaptation->old_shards = lappend_oid(adaptation->old_shards, old);
+		foreach (name, adaptation->reads->added)
+			if (get_attnum(table->relid, lfirst(name)) != InvalidAttrNumber)
+				table->selectedCols =
+					bms_del_member(table->selectedCols, get_attnum(table->relid, lfirst(name)) -
+															FirstLowInvalidHeapAttributeNumber);
+	}
+}
+
+static Node *adapt_node(Node *node, Adaptation *adaptation)
+{
+	if (node != NULL && IsA(node, Var))
+		return adapt_column((Var *) node, adaptation);
+	if (node == NULL || !IsA(node, Query))
+		return expression_tree_mutator(node, adapt_node, adaptation);
+	forget_column_reads((Query *) node, adaptation);
+	adaptation->queries = lcons(node, adaptation->queries);
+	(void) query_tree_mutator((Query *) node, adapt_node, adaptation, QTW_DONT_COPY_QUERY);
+	adaptation->queries = list_delete_first(adaptation->queries);
+	return node;
+}
+
+/* An old shard's conversion must invalidate the plan, even if the plan does not scan that shard. */
+List *rewrite_reads_adapt(const RewriteReads *reads, Query *query)
+{
+	Adaptation adaptation = {.reads = reads};
+
+	if (reads->added != NIL)
+		(void) adapt_node((Node *) query, &adaptation);
+	return adaptation.old_shards;
 }
 
 pg_noreturn static void refuse_read(Oid relid, const char *detail)
@@ -127,8 +225,10 @@ pg_noreturn static void refuse_read(Oid relid, const char *detail)
 
 void rewrite_reads_check(const RewriteReads *reads, const QueryDesc *query, bool in_rewrite_trigger)
 {
-	bool needs_old_values = reads_changed_column(reads, query->plannedstmt);
-	bool needs_old_files = needs_old_values || query->snapshot->curcid < GetCurrentCommandId(false);
+	bool needs_old_values = reads_any_column(reads, query->plannedstmt, reads->columns);
+	bool needs_old_files = needs_old_values ||
+						   reads_any_column(reads, query->plannedstmt, reads->added) ||
+						   query->snapshot->curcid < GetCurrentCommandId(false);
 	ListCell *cell;
 
 	foreach (cell, query->plannedstmt->rtable)

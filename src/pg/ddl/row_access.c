@@ -113,9 +113,11 @@ static void check_script_query(const PlannedStmt *plan)
 
 PlannedStmt *row_access_plan(Query *query, PlannerCall *call)
 {
+	List *rewritten = event_triggers_adapt_query(query);
 	PlannedStmt *plan = NULL;
 
 	WITH_REAL_ROWS((plan = planner_next(query, call)));
+	plan->relationOids = list_concat(plan->relationOids, rewritten);
 	return plan;
 }
 
