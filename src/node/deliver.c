@@ -363,17 +363,18 @@ static NdStatus deliver_one(NodeGroup *g, const RaftEntry *e)
 	g->awaits_group = true;
 	if (!node__can_apply(g, &d))
 		return ND_BUSY;
+	g->awaits_group = false;	/* the wait for predecessors ends by itself */
 	if (d.has_header && d.header.n_predecessors > 0 && !d.replayed && node__awaits_predecessors(g, &d.header))
 		return ND_BUSY;
 	if (d.has_header && d.header.kind == ENTRY_OUTCOME && d.verdict.kind == VERDICT_COMMIT && !d.replayed)
 	{
 		g->held_decision = d.header.decision;
 		g->held_position = d.position;
-		if (!node__parts_ready(g, &d.header, parts, &d.n_parts, &status))
+		g->awaits_group = !node__parts_ready(g, &d.header, parts, &d.n_parts, &status);
+		if (g->awaits_group)
 			return status;
 		d.parts = parts;
 	}
-	g->awaits_group = false;
 	status = n->callbacks.deliver(n->callbacks.ctx, &d);
 	if (status != ND_OK && !MUTANT(NODE_LOSE_BUSY))
 		return ND_BUSY;

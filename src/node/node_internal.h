@@ -320,7 +320,7 @@ struct NodeGroup
 	bool		held_owed;		/* ... and it is the answer to a proposal of ours, which is out of the table already */
 	TxnId		held_txn;
 	EntryKind	held_kind;
-	bool		awaits_group;	/* the held entry has not been offered to the host, because a group is behind or missing */
+	bool		awaits_group;	/* the held entry lacks a part or a chunk, and waits for it without a limit */
 	NodeGroup  *awaited;		/* the group that the held entry waits for; NULL: it waits for the host */
 	uint64_t	stalled_at;		/* no entry waits for this group while this is delivered + 1 (predecessors.c) */
 	struct Predecessors *predecessors;	/* NULL until an entry has some */

@@ -123,36 +123,73 @@ static bool count_frames(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data
 	return to->id != survivor || frames_left-- > 0;
 }
 
-static void test_delivers_all_parts_of_a_transaction_or_none(void **state)
+static Kit *two_groups(void)
+{
+	Kit *k = kit_sequencer_cluster(3, 2, NULL);
+
+	survivor = 3;
+	for (NdGroupId group = 1; group <= 2; group++) /* so that the parts arrive separately */
+	{
+		(void) node_transfer(k->nodes[kit_leader(k, group)].node, group, group);
+		kit_tick(k, 3 * KIT_ELECTION);
+		assert_int_equal(kit_leader(k, group), group);
+	}
+	return k;
+}
+
+static void test_completes_a_transaction_whose_markers_have_arrived(void **state)
 {
 	uint32_t commits = 0;
-	uint32_t incomplete = 0;
 
 	(void) state;
-	for (int frames = 0; commits == 0; frames++)
+	for (int frames = 0; frames < 30; frames++)
 	{
-		Kit *k = kit_sequencer_cluster(3, 2, NULL);
+		Kit *k = two_groups();
+		uint64_t before[] = {0, last_index(k, survivor, 1), last_index(k, survivor, 2)};
+		uint64_t first;
+		uint64_t second;
+		uint32_t outcomes;
 		uint32_t parts = 0;
 
-		assert_true(frames < 100);
-		survivor = 3;
-		for (NdGroupId group = 1; group <= 2; group++) /* so that the parts arrive separately */
-		{
-			(void) node_transfer(k->nodes[kit_leader(k, group)].node, group, group);
-			kit_tick(k, 3 * KIT_ELECTION);
-			assert_int_equal(kit_leader(k, group), group);
-		}
 		frames_left = frames;
 		k->filter = count_frames;
 		assert_int_equal(kit_propose_several(k, 1, 1, 0, 1, DEADLINE_TICKS, 1, 2), ND_OK);
 		kit_tick(k, KIT_ELECTION);
 		stop_others(k);
-		incomplete += abandon(k) > 0;
-		commits = kit_outcomes(k, survivor, 1, 1, VERDICT_COMMIT, &parts);
-		assert_int_equal(parts, 2 * commits);
+		first = last_index(k, survivor, 1) - before[1];
+		second = last_index(k, survivor, 2) - before[2];
+		assert_int_equal(abandon(k), 0);
+		outcomes = kit_outcomes(k, survivor, 1, 1, VERDICT_COMMIT, &parts);
+		assert_true(outcomes == 1 || first + second < 3);
+		assert_int_equal(parts, 2 * outcomes);
+		commits += first + second == 3;
 		kit_free(k);
 	}
-	assert_true(incomplete > 0);
+	assert_true(commits > 0);
+}
+
+static bool lose_group_2(Kit *k, KitNode *to, NdNodeId from, const uint8_t *data, size_t len)
+{
+	(void) k;
+	(void) data;
+	(void) len;
+	return to->id != survivor || from != 2;
+}
+
+static void test_delivers_no_part_of_a_transaction_that_lacks_a_marker(void **state)
+{
+	Kit *k = two_groups();
+	uint32_t parts = 0;
+
+	(void) state;
+	k->filter = lose_group_2;
+	assert_int_equal(kit_propose_several(k, 1, 1, 0, 1, DEADLINE_TICKS, 1, 2), ND_OK);
+	kit_tick(k, KIT_ELECTION / 2);
+	assert_int_equal(kit_outcomes(k, 1, 1, 1, VERDICT_COMMIT, &parts), 1);
+	stop_others(k);
+	assert_int_equal(abandon(k), 1);
+	assert_int_equal(kit_outcomes(k, survivor, 1, 1, VERDICT_COMMIT, &parts), 0);
+	kit_free(k);
 }
 
 int main(void)
@@ -161,7 +198,8 @@ int main(void)
 		cmocka_unit_test(test_delivers_a_commit_that_it_has_not_heard_of),
 		cmocka_unit_test(test_waits_for_a_busy_host),
 		cmocka_unit_test(test_gives_no_majority_to_a_node_that_returns),
-		cmocka_unit_test(test_delivers_all_parts_of_a_transaction_or_none),
+		cmocka_unit_test(test_completes_a_transaction_whose_markers_have_arrived),
+		cmocka_unit_test(test_delivers_no_part_of_a_transaction_that_lacks_a_marker),
 	};
 
 	return cmocka_run_group_tests(tests, NULL, NULL);

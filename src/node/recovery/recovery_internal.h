@@ -118,6 +118,21 @@ void node__send_recovery_result(NodeGroup *g);
 
 /* ---- recovery_log.c ---- */
 
+/* What the OUTCOME of a committed multi-group transaction says. */
+typedef struct DecidedCommit
+{
+	TxnId txn;
+	uint64_t position;
+	uint64_t decision;
+	uint32_t group_count;
+	NdGroupId groups[ENTRY_GROUPS_MAX];
+} DecidedCommit;
+
+/* The group's next commit that the sequencer still remembers, or NULL. */
+const SeqTxn *node__next_commit(const NodeGroup *g, uint64_t after_decision);
+void node__describe_commit(const SeqTxn *t, DecidedCommit *out);
+/* In a group without a leader: append and commit that OUTCOME. */
+NdStatus node__append_outcome(NodeGroup *g, const DecidedCommit *c);
 /* In a group without a leader: append `payload` unless it is NULL, and commit the whole log. */
 NdStatus node__append_and_commit(NodeGroup *g, NdBlob *payload);
 void node__recovery_ticks(Node *n);

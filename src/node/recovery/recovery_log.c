@@ -49,18 +49,25 @@ NdStatus node__append_and_commit(NodeGroup *g, NdBlob *payload)
 	return status;
 }
 
-static NdStatus append_outcome(NodeGroup *g, const SeqTxn *t)
+void node__describe_commit(const SeqTxn *t, DecidedCommit *out)
 {
-	NdGroupId groups[ENTRY_GROUPS_MAX];
+	out->txn = t->txn;
+	out->position = t->epoch != 0 ? t->position : 0;
+	out->decision = t->decision;
+	out->group_count = t->n_parts;
+	for (uint32_t i = 0; i < t->n_parts; i++)
+		out->groups[i] = t->parts[i].group;
+}
+
+NdStatus node__append_outcome(NodeGroup *g, const DecidedCommit *c)
+{
 	NdBlob *blob = NULL;
 	NdBuf buf;
 	NdStatus status;
 
-	for (uint32_t i = 0; i < t->n_parts; i++)
-		groups[i] = t->parts[i].group;
 	nd_buf_init(&buf);
-	status = entry_encode_outcome(&buf, t->txn, true, t->epoch != 0 ? t->position : 0, t->decision,
-								  certifier_decision(g->certifier), groups, t->n_parts);
+	status = entry_encode_outcome(&buf, c->txn, true, c->position, c->decision,
+								  certifier_decision(g->certifier), c->groups, c->group_count);
 	if (status == ND_OK && !buf.failed)
 		blob = nd_blob_new(buf.data, (uint32_t) buf.len);
 	status = blob != NULL ? node__append_and_commit(g, blob) : ND_NOMEM;
@@ -117,7 +124,7 @@ static void name_lost_part(NodeGroup *g, RecoveryReport *report, TxnId txn, bool
 			  is_committed ? "is committed" : "may be committed");
 }
 
-static const SeqTxn *next_commit(const NodeGroup *g, uint64_t after_decision)
+const SeqTxn *node__next_commit(const NodeGroup *g, uint64_t after_decision)
 {
 	const SeqTxn *t = sequencer_next_decided(node_sequencer(g->node), g->id, after_decision);
 
@@ -136,7 +143,8 @@ static void take_inventory(NodeGroup *g, GroupRecovery *recovery)
 
 	*report = (RecoveryReport){.kept_index = g->commit,
 							   .has_unnamed = sequencer_acked(s, g->id) > decision};
-	for (const SeqTxn *t = next_commit(g, decision); t != NULL; t = next_commit(g, t->decision))
+	for (const SeqTxn *t = node__next_commit(g, decision); t != NULL;
+		 t = node__next_commit(g, t->decision))
 		if (certifier_is_prepared(g->certifier, t->txn))
 			report->finished_count++;
 		else
@@ -160,15 +168,18 @@ static void take_inventory(NodeGroup *g, GroupRecovery *recovery)
 /* Returns true if no committed transaction is left whose MARKER is here. */
 static bool finish_next_commit(NodeGroup *g)
 {
-	const SeqTxn *t = next_commit(g, certifier_decision(g->certifier));
+	const SeqTxn *t = node__next_commit(g, certifier_decision(g->certifier));
+	DecidedCommit commit;
 
 	while (t != NULL && !certifier_is_prepared(g->certifier, t->txn))
-		t = next_commit(g, t->decision);
+		t = node__next_commit(g, t->decision);
 	if (MUTANT(NODE_RECOVERY_NO_OUTCOME))
 		return true;
-	if (t != NULL)
-		(void) append_outcome(g, t);
-	return t == NULL;
+	if (t == NULL)
+		return true;
+	node__describe_commit(t, &commit);
+	(void) node__append_outcome(g, &commit);
+	return false;
 }
 
 /* ---- the new log ---- */

@@ -7,6 +7,7 @@
  * after that point (src/node/adopt.c). raft_worker/adopt.c describes what a crash leaves on disk.
  */
 #include "admin/command.h"
+#include "state/member/adoption_state.h"
 #include "state/member/listen_address.h"
 #include "state/member/witness.h"
 
@@ -127,6 +128,10 @@ static void examine_backup(Applied *applied)
 								"pg_wal_replay_resume() to finish it.")));
 	witness_refuse();
 	refuse_member();
+	if (adoption_is_abandoned())
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("this server has not restarted since it abandoned its cluster"),
+						errhint(ABANDONED_HINT)));
 	damage_refuse_if_discarded();
 	read_ledgers(applied);
 	if (applied->data_groups == 0)

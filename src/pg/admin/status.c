@@ -203,7 +203,8 @@ Datum nodedb_status(PG_FUNCTION_ARGS)
 	log_lost = membership_log_is_lost();
 	restored = state == MEMBER_NONE && !ledger_is_empty();
 	LWLockAcquire(s->status_lock, LW_SHARED);
-	if (adoption_status() != NULL && (state == MEMBER_NONE || state == MEMBER_RUNNING))
+	if (adoption_status() != NULL &&
+		(state == MEMBER_NONE || state == MEMBER_RUNNING || adoption_is_abandoned()))
 		appendStringInfoString(&out, adoption_status());
 	else if (log_lost)
 		appendStringInfoString(&out, "this server is not participating in its cluster: its log "

@@ -164,7 +164,8 @@ static uint32 show_placed_group(NdGroupId group, Datum *values, bool *nulls, Dat
 	LWLockRelease(nodedb_shared->status_lock);
 	if (is_unavailable)
 		show_no_majority(values);
-	if (all.has_log)
+	/* After a restart without a majority, the placement can be older than the rows. */
+	if (all.has_log || (is_unavailable && replicas_local_state(group) == REPLICA_READY))
 		return all.count;
 	/* The columns from term to certifier_checksum describe this node's log. */
 	for (int i = 2; i <= 12; i++)

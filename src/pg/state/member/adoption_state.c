@@ -62,11 +62,13 @@ const char *adoption_status(void)
 		case ADOPTION_NONE:
 			break;
 	}
+	if (adoption_is_abandoned() && adoption_member_state() != MEMBER_RUNNING)
+		return "this server has abandoned its cluster\n  what to do: " ABANDONED_HINT;
 	if (adoption_is_abandoned())
 		return "this node has abandoned its cluster, and still has its log\n"
 			   "  for clients: Strong reads and writes fail.\n"
 			   "  what to do: Unless the call is still running, call nodedb.abandon_cluster() "
-			   "again.";
+			   "again, with force => true to give up entries that it cannot apply.";
 	return NULL;
 }
 
