@@ -84,6 +84,21 @@ def a_forced_leave_applies_the_backlog_too(_):
 
 
 @test
+def a_large_open_transaction_does_not_keep_a_node_from_leaving(_):
+    with new_cluster() as c, c.connect(1) as writer:
+        make(c, "CREATE TABLE large (body text)")
+        writer.execute("BEGIN; INSERT INTO large SELECT repeat(md5(i::text), 9)"
+                       " FROM generate_series(1, 100000) i")
+        poll("the early replay", lambda: local(
+            c, 3, "SELECT min(pid) FROM pg_stat_activity"
+            " WHERE backend_type = 'nodedb bulk applier' AND backend_xid IS NOT NULL"))
+        lose_others(c)
+        local(c, 3, "SELECT nodedb.leave_cluster(force => true)")
+        equal(c.execute(3, "TABLE large"), [])
+        c.leave_broken("node 3 has left")
+
+
+@test
 def force_gives_up_what_a_stuck_node_cannot_apply(_):
     with new_cluster() as c:
         lose_others_with_backlog(c, 1)

@@ -417,6 +417,8 @@ static void stop_applying(void)
 	ListCell *cell;
 
 	state_ask_raft_worker(ADOPTION_REQUEST_STOP);
+	/* Bulk appliers and builders would keep their transactions open for commits that never come. */
+	databases_stop_home_workers();
 	foreach (cell, databases)
 		databases_stop_workers(lfirst_oid(cell));
 }

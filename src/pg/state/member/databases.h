@@ -93,5 +93,7 @@ extern void databases_run_in_each(void (*function)(void *arg), void *arg, Size s
 
 /* Terminate nodedb's workers in a database other than the home database, and wait for their end. */
 extern void databases_stop_workers(Oid database);
+/* Once the node has stopped, the same for the home database, except for workers that would restart. */
+extern void databases_stop_home_workers(void);
 
 #endif

@@ -193,14 +193,22 @@ static bool signal_workers(Oid database)
 	{
 		const PGPROC *proc = &ProcGlobal->allProcs[i];
 		int pid = proc->pid;
+		WorkerKind kind;
 
 		if (pid == 0 || pid == MyProcPid || proc->databaseId != database ||
-			BackendPidGetProc(pid) != proc || worker_kind_of(pid) == WORKER_NONE)
+			BackendPidGetProc(pid) != proc || (kind = worker_kind_of(pid)) == WORKER_NONE ||
+			(database == databases_home_oid() && worker_rows[kind].restart != RESTART_NEVER))
 			continue;
 		(void) kill(pid, SIGTERM);
 		any = true;
 	}
 	return any;
+}
+
+void databases_stop_home_workers(void)
+{
+	while (signal_workers(databases_home_oid()))
+		background_sleep(POLL_MS);
 }
 
 void databases_stop_workers(Oid database)
