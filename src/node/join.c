@@ -380,6 +380,25 @@ static bool has_rows_to_give(const Node *n)
 	return true;
 }
 
+/* A node that is down cannot hand its replicas over. */
+static bool refuse_loss_of_group(const Node *n, NdNodeId replaced, WireJoinAnswer *a)
+{
+	NodeGroupReplicas replicas;
+
+	if (replaced == 0 || replaced == n->config.self || !node_is_partial(n) || node__connected(n, replaced))
+		return false;
+	for (NdGroupId group = 2; group <= node_data_groups(n); group++)
+	{
+		node_group_replicas(n, group, &replicas);
+		if (!node_has_last_replica(&replicas, replaced))
+			continue;
+		a->kind = WIRE_JOIN_REFUSED;
+		snprintf(a->text, sizeof(a->text), "node %u, which this server is to replace, has the last replica of group %u; start that node and remove it, or restore a backup", replaced, group);
+		return true;
+	}
+	return false;
+}
+
 /* ND_OK: `a` is the answer; ND_BUSY: not decided. */
 static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 {
@@ -425,6 +444,8 @@ static NdStatus judge(Node *n, const WireJoinRequest *r, WireJoinAnswer *a)
 		snprintf(a->text, sizeof(a->text), "there is no node %u in the cluster", r->replaces);
 		return ND_OK;
 	}
+	if (refuse_loss_of_group(n, r->replaces, a))
+		return ND_OK;
 	status = compare_members(n, r, a);
 	if (status != ND_NOTFOUND)
 		return status;

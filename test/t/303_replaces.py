@@ -55,12 +55,14 @@ def the_last_replica_of_a_group_is_not_given_up(_: Cluster) -> None:
         make(c, "CREATE TABLE t AS SELECT 7 AS id", "SELECT nodedb.place_table('t', 2)")
         new = c.new_server()
         c.stop(3)
-        join(c, new, 3)
-        poll("the decision", lambda: "replaced node 3" in c.log(new))
+        poll("its absence", lambda: local(
+            c, c.leader(0), "SELECT connected FROM nodedb.nodes WHERE node_id = 3") == "f")
+        error = fails(("55000", "22023", "28000", "08004"), join, c, new, 3)
+        assert "last replica of group 2" in str(error), error
+        c.servers.pop(new).discard()
         c.start(3)
         equal(poll("the row", lambda: c.value(1, "TABLE t")), "7")
-        assert "has not replaced node 3" in c.log(new)
-        equal(members(c), [1, 2, 3, new])
+        equal(members(c), [1, 2, 3])
 
 
 main()

@@ -43,6 +43,22 @@ typedef struct NodeGroupReplicas
 	NodeReplica replicas[RAFT_MEMBERS_MAX];
 } NodeGroupReplicas;
 
+/* Whether the group's only ready replica is on this node. */
+static inline bool node_has_last_replica(const NodeGroupReplicas *group, NdNodeId node)
+{
+	bool has_one = false;
+
+	for (uint32_t i = 0; i < group->count; i++)
+	{
+		if (group->replicas[i].state != REPLICA_READY)
+			continue;
+		if (group->replicas[i].node != node)
+			return false;
+		has_one = true;
+	}
+	return has_one;
+}
+
 /* Whether some data node lacks a group or may come to lack one. True before any rows are dropped. */
 bool node_is_partial(const Node *n);
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out);

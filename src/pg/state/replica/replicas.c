@@ -156,28 +156,16 @@ void replicas_get(NdGroupId group, NodeGroupReplicas *out)
 	SpinLockRelease(&entry->lock);
 }
 
-static bool has_last_replica(NdNodeId node, NdGroupId group)
-{
-	NodeGroupReplicas all;
-	bool has_one = false;
-
-	replicas_get(group, &all);
-	for (uint32 i = 0; i < all.count; i++)
-	{
-		if (all.replicas[i].state != REPLICA_READY)
-			continue;
-		if (all.replicas[i].node != node)
-			return false;
-		has_one = true;
-	}
-	return has_one;
-}
-
 NdGroupId replicas_find_sole_group(NdNodeId node)
 {
 	for (NdGroupId group = PLACEMENT_DEFAULT + 1; group <= placement_groups(); group++)
-		if (has_last_replica(node, group))
+	{
+		NodeGroupReplicas all;
+
+		replicas_get(group, &all);
+		if (node_has_last_replica(&all, node))
 			return group;
+	}
 	return 0;
 }
 
