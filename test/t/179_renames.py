@@ -21,13 +21,18 @@ def a_command_that_changes_the_keys_of_row_locks_waits_for_them(c):
 
 
 @test
-def a_unique_index_lets_foreign_key_checks_pass(c):
-    make(c, "CREATE TABLE parent (code int UNIQUE, name text); INSERT INTO parent VALUES (1);"
+def only_an_index_that_changes_their_keys_excludes_row_locks(c):
+    make(c, "CREATE TABLE parent (code int NOT NULL UNIQUE, name text);"
+         "INSERT INTO parent VALUES (1);"
          "CREATE TABLE child (code int REFERENCES parent (code))")
     with c.connect(1) as migration:
         migration.execute("BEGIN; CREATE UNIQUE INDEX ON parent (name)")
         c.execute(2, "SET LOCAL lock_timeout = '5s'; INSERT INTO child VALUES (1)")
         migration.execute("CREATE INDEX ON child (code); COMMIT")
+        with c.connect(2) as worker:
+            worker.execute("BEGIN; TABLE parent FOR UPDATE")
+            migration.execute("SET lock_timeout = 200")
+            fails("55P03", migration.execute, "CREATE UNIQUE INDEX a_first ON parent (name)")
 
 
 @test

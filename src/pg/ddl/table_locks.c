@@ -50,6 +50,7 @@
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 /* After so many repeated deadlocks on the same children, the next one has a victim as usual. */
 #define REPEATED_YIELDS_MAX 4
@@ -102,31 +103,55 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
-static bool has_unique_index(Oid relid)
+/* Whether the index gives every row a key that comes before that of an index with this name. */
+static bool names_rows_before(HeapTuple row, const char *name)
 {
-	SysScanDesc scan =
-		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
-	bool found = false;
-	HeapTuple row;
+	Form_pg_index form = (Form_pg_index) GETSTRUCT(row);
+	const char *own_name = get_rel_name(form->indexrelid);
+	bool names_all = form->indisunique && form->indisvalid && form->indimmediate &&
+					 heap_attisnull(row, Anum_pg_index_indpred, NULL);
 
-	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
-		found = ((Form_pg_index) GETSTRUCT(row))->indisunique &&
-				((Form_pg_index) GETSTRUCT(row))->indisvalid &&
-				heap_attisnull(row, Anum_pg_index_indpred, NULL) &&
-				heap_attisnull(row, Anum_pg_index_indexprs, NULL);
-	catalog_scan_end(scan);
-	return found;
+	for (int i = 0; names_all && i < form->indnkeyatts; i++)
+	{
+		HeapTuple column = SearchSysCacheCopyAttNum(form->indrelid, form->indkey.values[i]);
+
+		names_all = column != NULL && ((Form_pg_attribute) GETSTRUCT(column))->attnotnull;
+	}
+	return names_all && own_name != NULL && strcmp(own_name, name) < 0;
 }
 
 /*
- * A table's first unique index changes the keys of the row locks that are held. Without a primary
- * key a later one can too, but the certifier covers both keys, and foreign key checks must not wait.
+ * Without a primary key, the first unique index in the order of names gives the keys of row locks
+ * (capture/writeset_keys.c). A new one that takes this place must wait for their holders.
  */
-static LOCKMODE index_mode(const IndexStmt *stmt, Oid relid)
+static bool changes_row_keys(const IndexStmt *stmt, Oid relid)
 {
-	return stmt->unique && get_rel_relkind(relid) != RELKIND_MATVIEW && !has_unique_index(relid)
-			   ? ExclusiveLock
-			   : ShareLock;
+	const char *table = get_rel_name(relid);
+	const char *name = stmt->idxname;
+	bool changes = true;
+	SysScanDesc scan;
+	HeapTuple row;
+	ListCell *cell;
+	Oid key;
+
+	if (!stmt->unique || stmt->whereClause != NULL || table == NULL ||
+		get_rel_relkind(relid) == RELKIND_MATVIEW ||
+		get_primary_key_attnos(relid, false, &key) != NULL)
+		return false;
+	foreach (cell, stmt->indexParams)
+		if (lfirst_node(IndexElem, cell)->name == NULL)
+			return true; /* the parser may yet turn the expression into a column */
+	/* A generated name begins like this, unless it is truncated. */
+	if (name == NULL || strcmp(table, stmt->relation->relname) != 0)
+		name = psprintf("%s_%s", table, linitial_node(IndexElem, stmt->indexParams)->name);
+	if (strlen(table) > NAMEDATALEN / 3 || strlen(name) > 2 * NAMEDATALEN / 3)
+		return true;
+	scan =
+		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
+	while (changes && HeapTupleIsValid(row = systable_getnext(scan)))
+		changes = !names_rows_before(row, name);
+	catalog_scan_end(scan);
+	return changes;
 }
 
 LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
@@ -141,7 +166,7 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 	switch (nodeTag(c->stmt))
 	{
 		case T_IndexStmt:
-			return index_mode((IndexStmt *) c->stmt, relid);
+			return changes_row_keys((IndexStmt *) c->stmt, relid) ? ExclusiveLock : ShareLock;
 		case T_AlterTableStmt:
 			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
 		case T_CreateForeignTableStmt:
