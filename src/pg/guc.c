@@ -219,6 +219,7 @@ static const struct config_enum_entry read_bug_options[] = {
 	{"outdated_shard_plan", READ_BUG_OUTDATED_SHARD_PLAN, false},
 	{"partial_repeat", READ_BUG_PARTIAL_REPEAT, false},
 	{"no_wait", READ_BUG_NO_WAIT, false},
+	{"no_schema_wait", READ_BUG_NO_SCHEMA_WAIT, false},
 	{"no_confirmation", READ_BUG_NO_CONFIRMATION, false},
 	{"no_recheck", READ_BUG_NO_RECHECK, false},
 	{"unattached_locks", READ_BUG_UNATTACHED_LOCKS, false},

@@ -19,6 +19,8 @@ setup(nodes=3, init_options="data_groups => %d" % GROUPS)
 
 WRITER, READER = 1, 2
 _counter = [0]
+# A paused raft worker stands for a leader that has not noticed its isolation. Sessions would notice the pause, and wait before they change a row.
+UNAWARE = "SET nodedb.debug_read_bug = no_schema_wait"
 
 
 def prepare(c, sql):
@@ -414,6 +416,8 @@ def error_of_a_change_is_none_of_an_old_row(c):
 	leader = c.leader()
 	other = leader % 3 + 1
 	with c.connect(leader) as lone, c.connect(leader) as block:
+		for session in (lone, block):
+			session.execute(UNAWARE)
 		fails("23514", lone.execute, "UPDATE accounts SET balance = balance - 1 WHERE id = 1")
 		block.execute("BEGIN")
 		with deposed(c, leader):
@@ -505,6 +509,7 @@ def own_change_of_an_old_row_is_never_read(c):
 	with c.connect(leader) as first, c.connect(leader) as second:
 		for session in (first, second):
 			session.execute(SKIP_LOCKS)		# a lock request would wait for the new leader
+			session.execute(UNAWARE)
 		first.execute("BEGIN")
 		first.execute(change % 1)
 		equal(first.value(own % 1), "1")

@@ -324,11 +324,11 @@ static SchemaReach
 reach_of(Node *stmt)
 {
 	ObjectType	type;
+	ListCell   *lc;
 
 	switch (nodeTag(stmt))
 	{
 		case T_CommentStmt:
-		case T_CreateRoleStmt:
 		case T_CreateSchemaStmt:
 		case T_CreateSeqStmt:
 		case T_CreateStmt:
@@ -338,6 +338,11 @@ reach_of(Node *stmt)
 		case T_ReindexStmt:
 		case T_TruncateStmt:
 		case T_ViewStmt:
+			return SCHEMA_REACHES_RELATIONS;
+		case T_CreateRoleStmt:
+			foreach(lc, ((CreateRoleStmt *) stmt)->options)
+				if (strcmp(lfirst_node(DefElem, lc)->defname, "rolemembers") == 0 || strcmp(lfirst_node(DefElem, lc)->defname, "adminmembers") == 0)
+					return SCHEMA_REACHES_ALL;
 			return SCHEMA_REACHES_RELATIONS;
 		case T_AlterTableStmt:
 			type = ((AlterTableStmt *) stmt)->objtype;

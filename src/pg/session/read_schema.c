@@ -20,6 +20,7 @@
 #include "scope.h"
 #include "shmem.h"
 #include "state/commit/schema_version.h"
+#include "util/planted_bugs.h"
 #include "util/relcache_callbacks.h"
 #include "wait.h"
 
@@ -46,6 +47,7 @@ static bool must_wait(void)
 
 	return nodedb_read_consistency >= READ_STRONG && MyBackendType == B_BACKEND &&
 		   message != waited_message && schema_version_lagged_at(message) &&
+		   read_bug != READ_BUG_NO_SCHEMA_WAIT &&
 		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 }
 
@@ -106,6 +108,23 @@ static int count_visible(const List *relations)
 	return count;
 }
 
+/* The type of such a column can be another table, which the plan does not name. */
+static bool has_row_columns(const List *relations)
+{
+	ListCell *cell;
+
+	foreach (cell, relations)
+		for (AttrNumber column = 1; get_attname(lfirst_oid(cell), column, true) != NULL; column++)
+		{
+			Oid type = get_atttype(lfirst_oid(cell), column);
+
+			if (OidIsValid(type) &&
+				(type_is_rowtype(type) || type_is_rowtype(get_base_element_type(type))))
+				return true;
+		}
+	return false;
+}
+
 static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 {
 	static bool is_registered = false;
@@ -132,7 +151,8 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 		return false;
 	/* Autovacuum invalidates relations too. */
 	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
-		   (!is_outdated && count_visible(plan->relationOids) == visible_count);
+		   (!is_outdated && count_visible(plan->relationOids) == visible_count &&
+			!has_row_columns(plan->relationOids));
 }
 
 bool read_schema_before_query(QueryDesc *query, bool must_read)
@@ -170,7 +190,7 @@ bool read_schema_catch_up(void)
 
 void read_schema_before_copy(const CopyStmt *copy)
 {
-	if (must_wait() && copy->is_from &&
+	if (must_wait() && copy->relation != NULL &&
 		is_replicated(RangeVarGetRelid(copy->relation, NoLock, true)))
 		(void) await_changes(false);
 }
