@@ -32,7 +32,6 @@
 
 #include "state/applier/index_notes.h"
 #include "state/replica/replicas.h"
-#include "util/spill_file.h"
 #include "util/rights.h"
 
 #include "access/attmap.h"
@@ -178,7 +177,8 @@ map_put(ShardsCopy *c, const Copied *copied, int n)
 		return NO_RUN;
 	run.count = n;
 	memcpy(run.copied, copied, n * sizeof(Copied));
-	spill_file_write(c->map, (char *) &run, RUN_BYTES(n), at);
+	if (FileWrite(c->map, (char *) &run, RUN_BYTES(n), (off_t) at, WAIT_EVENT_BUFFILE_WRITE) != RUN_BYTES(n))
+		ereport(ERROR, (errcode_for_file_access(), errmsg("could not write to file \"%s\": %m", FilePathName(c->map))));
 	c->map_end += RUN_BYTES(n);
 	return at;
 }
