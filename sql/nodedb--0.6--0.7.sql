@@ -706,7 +706,7 @@ CREATE FUNCTION abandon_cluster(force boolean DEFAULT false) RETURNS void
 	AS 'MODULE_PATHNAME', 'nodedb_abandon_cluster' LANGUAGE C VOLATILE STRICT;
 COMMENT ON FUNCTION abandon_cluster IS
 	'Applies and deletes the log of a lost cluster''s last node, before adopt_cluster(). With '
-	'force, it gives up entries that cannot be applied.';
+	'force, it accepts damaged tables and unapplied entries.';
 REVOKE ALL ON FUNCTION abandon_cluster FROM PUBLIC;
 
 -- ---- the end: this stays after everything that creates tables ----

@@ -102,6 +102,29 @@ def a_damaged_table_leaves_the_cluster_only_by_force(_):
 
 
 @test
+def a_damaged_table_starts_a_new_cluster_only_by_force(_):
+    with Cluster(nodes=3, conf=["nodedb.stop_at = 'repair-patch'"]) as c:
+        make(c, "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
+        behind_its_back(c, 3, "t", "DELETE FROM t WHERE id = 1")
+        a_round(c)
+        poll("the damage", lambda: "DAMAGED" in local(c, 3, "SELECT nodedb.status()"))
+        for node in 1, 2:
+            c.servers.pop(node).discard()
+        with c.connect(3, consistency="local") as session:
+            assert "damaged tables" in str(
+                fails("55000", session.execute, "SELECT nodedb.abandon_cluster()"))
+            session.execute("SELECT nodedb.abandon_cluster(force => true)")
+            assert "damaged tables" in "".join(session.notices)
+        c.restart(3)
+        c.servers[1] = c.servers.pop(3)
+        local(c, 1, "SELECT nodedb.adopt_cluster('node1')")
+        c.wait_ready()
+        poll("the warning", lambda: "no other node could verify" in c.log(1))
+        equal(c.execute(1, "TABLE t"), [("2",)])
+        assert "is repaired" not in c.log(1)
+
+
+@test
 def the_last_node_applies_its_backlog_before_it_leaves(_):
     with Cluster(nodes=2) as c:
         make(c, "CREATE TABLE t (id int)")

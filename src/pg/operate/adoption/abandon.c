@@ -7,7 +7,7 @@
  * Invariants:
  * 1. Every check that can refuse the call comes before the node is cut off, which cannot be undone.
  * 2. The log is removed only when the tables durably contain all its transactions. With `force`, the
- *    administrator gives up those that cannot be applied.
+ *    administrator gives up those that cannot be applied, and accepts damaged tables.
  */
 #include "operate/adoption/adoption_internal.h"
 
@@ -76,6 +76,16 @@ void abandon_report_stuck(bool force)
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 			 errmsg("this node is stuck, so its tables lack committed transactions"),
 			 errhint("See nodedb.status(). To give those transactions up, use force => true.")));
+}
+
+void abandon_report_damage(bool force)
+{
+	if (damage_table_count() > 0)
+		ereport(force ? WARNING : ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this node has damaged tables, which it cannot repair without its cluster"),
+				 errhint("See nodedb.status(). Keep another node instead, or drop the tables. To "
+						 "keep the rows that they have, use force => true.")));
 }
 
 /* Returns the number of delivered entries that are not applied yet. */
@@ -156,6 +166,7 @@ Datum nodedb_abandon_cluster(PG_FUNCTION_ARGS)
 		if (!force && stuck_for(nodedb_commit_timeout))
 			abandon_report_stuck(false);
 	}
+	abandon_report_damage(force);
 	abandon_apply_log(force);
 	STOP_EVENT("abandoned");
 	membership_record_restore(ERROR);

@@ -104,5 +104,7 @@ extern int leave_count_connected(void);
 extern void abandon_apply_log(bool force);
 /* Raise that error or warning for a node that is stuck. */
 extern void abandon_report_stuck(bool force);
+/* Likewise, if the node has damaged tables. */
+extern void abandon_report_damage(bool force);
 
 #endif

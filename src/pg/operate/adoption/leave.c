@@ -175,19 +175,6 @@ static void await_all_commits(bool force)
 		abandon_report_stuck(force);
 }
 
-/* With `force`, the administrator accepts them. */
-static void report_damaged_tables(bool force)
-{
-	if (damage_table_count() > 0)
-		ereport(
-			force ? WARNING : ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg(
-				 "this node has damaged tables, which PostgreSQL alone would not refuse to read"),
-			 errhint("See nodedb.status(). Keep another node instead, or drop the tables. To keep "
-					 "the rows that they have, use force => true.")));
-}
-
 /* ---- functions for databases_run() ---- */
 
 static List *incomplete_indexes(void)
@@ -494,7 +481,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	check_membership(PG_GETARG_BOOL(0));
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
 		await_all_commits(PG_GETARG_BOOL(0));
-	report_damaged_tables(PG_GETARG_BOOL(0));
+	abandon_report_damage(PG_GETARG_BOOL(0));
 	if (!PG_GETARG_BOOL(0))
 		databases_run_in_each(refuse_incomplete_indexes, NULL, 0);
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)

@@ -152,23 +152,24 @@ static void count_answers(void *arg)
 	/* The majority is represented by the source, if that is one of its members. */
 	query_answers(
 		ballot,
-		psprintf(
-			"WITH answers AS (SELECT n.node_id, n.is_self, n.votes, n.connected,"
-			"  a.number IS NOT NULL AS answered, a.digest, a.error FROM (%s) n"
-			"  LEFT JOIN nodedb.vote_answers a ON a.node_id = n.node_id AND " OF_THIS_VOTE "),"
-			" majority AS (SELECT node_id, is_self FROM answers WHERE digest = (SELECT digest"
-			"  FROM answers WHERE votes AND digest IS NOT NULL GROUP BY digest"
-			"  HAVING 2 * count(*) > (SELECT count(*) FROM answers WHERE votes)))"
-			" SELECT bool_and(answered OR NOT connected),"
-			" bool_or(answered AND digest IS NULL AND error IS NULL),"
-			" bool_or(is_self AND (digest IS NOT NULL OR error IS NOT NULL)),"
-			" EXISTS (SELECT FROM majority WHERE is_self),"
-			" (SELECT node_id FROM majority ORDER BY node_id <> $3, node_id LIMIT 1) FROM answers",
-			holders_query(&vote->range)),
+		psprintf("WITH answers AS (SELECT n.node_id, n.is_self, n.votes, n.connected,"
+				 "  a.number IS NOT NULL AS answered, a.digest, a.error FROM (%s) n"
+				 "  LEFT JOIN nodedb.vote_answers a ON a.node_id = n.node_id AND " OF_THIS_VOTE "),"
+				 " majority AS (SELECT node_id, is_self FROM answers WHERE digest = (SELECT digest"
+				 "  FROM answers WHERE votes AND digest IS NOT NULL GROUP BY digest"
+				 "  HAVING 2 * count(*) > (SELECT count(*) FROM answers WHERE votes)))"
+				 " SELECT bool_and(answered OR NOT connected),"
+				 " bool_or(answered AND digest IS NULL AND error IS NULL),"
+				 " bool_or(is_self AND (digest IS NOT NULL OR error IS NOT NULL)),"
+				 " EXISTS (SELECT FROM majority WHERE is_self),"
+				 " (SELECT node_id FROM majority ORDER BY node_id <> $3, node_id LIMIT 1),"
+				 " (SELECT count(*) = 1 FROM majority) FROM answers",
+				 holders_query(&vote->range)),
 		vote->source);
 	ballot->all_answered = get_column(0, 1, &value) && DatumGetBool(value);
 	ballot->some_missed = get_column(0, 2, &value) && DatumGetBool(value);
 	vote->majority_node = get_column(0, 5, &value) ? DatumGetInt32(value) : 0;
+	vote->is_alone = get_column(0, 6, &value) && DatumGetBool(value);
 	if (!get_column(0, 3, &value) || !DatumGetBool(value))
 		vote->result = VOTE_MISSED;
 	else if (vote->majority_node == 0)

@@ -35,6 +35,7 @@ typedef struct Vote
 	/* Output, in the caller's memory context. */
 	VoteResult result;
 	int32 majority_node; /* a member of the majority */
+	bool is_alone;		 /* the majority has only one member */
 	bool stopped;		 /* the majority stopped before the end of the range */
 	Datum stopped_at;	 /* the last key that it read */
 	char *read_error;	 /* of this node, or NULL */

@@ -29,6 +29,7 @@ typedef struct Repair
 	bool index_checked;
 	bool has_corrupt_index; /* that is why the repair failed */
 	bool indexes_set_aside;
+	bool is_unverified; /* in some vote, this node was the majority by itself */
 	uint64 rows_changed;
 	char *error; /* why the repair failed, or NULL; in `context` */
 	MemoryContext context;

@@ -159,6 +159,7 @@ static bool hold_vote(Repair *repair, Vote *vote)
 		(void) damage_note_mismatch(repair->relid);
 		return fail(repair, "this node could not read the range at the same time as the others");
 	}
+	repair->is_unverified |= vote->result == VOTE_AGREES && vote->is_alone;
 	if (vote->result == VOTE_AGREES || damage_is_listed(repair->relid))
 		return true;
 	while (!run_locally(list_table, &(LocalWork){.repair = repair}))
@@ -281,6 +282,21 @@ static bool has_unbounded_range(const Repair *repair)
 	return false;
 }
 
+static void report_return_to_service(const Repair *repair)
+{
+	if (repair->is_unverified)
+		ereport(WARNING,
+				(errmsg("nodedb: damaged table %s is back in service, although no other node could "
+						"verify it",
+						table_name(repair)),
+				 errdetail("This node has the only remaining copy, which may have wrong rows."),
+				 errhint("Compare the table with a backup.")));
+	else
+		ereport(LOG,
+				(errmsg("nodedb: table %s is repaired and back in service", table_name(repair)),
+				 errdetail("Rows removed or inserted: " UINT64_FORMAT ".", repair->rows_changed)));
+}
+
 static bool repair_table(Repair *repair)
 {
 	if (!OidIsValid(repair->relid))
@@ -313,10 +329,7 @@ static bool repair_table(Repair *repair)
 			return false;
 		if (run_locally(return_to_service, &work) && !damage_is_listed(repair->relid))
 		{
-			ereport(
-				LOG,
-				(errmsg("nodedb: table %s is repaired and back in service", table_name(repair)),
-				 errdetail("Rows removed or inserted: " UINT64_FORMAT ".", repair->rows_changed)));
+			report_return_to_service(repair);
 			return true;
 		}
 	}
