@@ -158,6 +158,16 @@ def upserts_match_a_plain_server(c):
 
 
 @test
+def a_serializable_upsert_reads_all_rows_of_an_index_scan(c):
+    """SERIALIZABLE follows the same plan node from which the upsert reads ahead."""
+    upserts = "".join(
+        f"INSERT INTO tally SELECT t, id, 1 FROM parent WHERE t = {tenant} {action};\n"
+        for tenant in range(4) for action in ("ON CONFLICT DO NOTHING", ADD))
+    compare(c, "SET default_transaction_isolation = serializable; SET enable_seqscan = off;\n"
+            "SET nodedb.pushdown = off;\n" + upserts + "SELECT * FROM tally ORDER BY t, id")
+
+
+@test
 def statements_can_exceed_work_mem(c):
     compare(c, f"""
         INSERT INTO child SELECT i % 4, i, i % 6, 'p' || i % 5 FROM generate_series(1, 400) i;

@@ -126,6 +126,11 @@ UPSERTS = """
     INSERT INTO bill VALUES (1, 2), (2, 1), (25, 1), (25, 2) ON CONFLICT DO NOTHING;
     INSERT INTO bill VALUES (1, 2), (2, 1) ON CONFLICT (id) DO UPDATE SET n = bill.n + 1;
     COMMIT;
+    BEGIN ISOLATION LEVEL SERIALIZABLE; SET LOCAL enable_seqscan = off;
+    CREATE TABLE import AS SELECT generate_series(1, 30) id; ALTER TABLE import ADD UNIQUE (id);
+    INSERT INTO bill SELECT id, id + 2 FROM import WHERE id > 0 ON CONFLICT (id) DO NOTHING;
+    TABLE bill ORDER BY id;
+    ROLLBACK;
     INSERT INTO tag VALUES (1, 1, 0), (NULL, 2, 0);
     INSERT INTO tag VALUES (NULL, 3, 0);
     INSERT INTO tag VALUES (1, 2, 1), (5, 1, -1), (NULL, 1, 2), (2, 3, 3) ON CONFLICT (twice)

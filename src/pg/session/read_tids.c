@@ -30,6 +30,7 @@
 #include "state/worker/workers.h"
 #include "util/catalog_scan.h"
 #include "util/hash_partitions.h"
+#include "util/node_wrapper.h"
 #include "util/rights.h"
 
 #include "access/parallel.h"
@@ -441,18 +442,14 @@ static void wrap_scan_expressions(PlanState *node)
 	MemoryContextSwitchTo(caller);
 }
 
-static TupleTableSlot *run_and_note_relpages(PlanState *node)
+static TupleTableSlot *run_and_note_relpages(NodeWrapper *wrapper)
 {
+	PlanState *node = wrapper->node;
 	TupleTableSlot *class_row = ((ScanState *) node)->ss_ScanTupleSlot;
-	TupleTableSlot *row;
+	TupleTableSlot *row = node_wrapper_read(wrapper);
 	MemoryContext caller;
 	bool is_null;
 
-	if (node->instrument != NULL)
-		InstrStartNode(node->instrument);
-	row = node->ExecProcNodeReal(node);
-	if (node->instrument != NULL)
-		InstrStopNode(node->instrument, TupIsNull(row) ? 0 : 1);
 	if (TupIsNull(row))
 		return row;
 	caller = MemoryContextSwitchTo(node->ps_ExprContext->ecxt_per_tuple_memory);
@@ -470,7 +467,7 @@ static bool watch_class_scans(PlanState *node, void *arg)
 		RelationGetRelid(((ScanState *) node)->ss_currentRelation) == RelationRelationId)
 	{
 		wrap_scan_expressions(node);
-		node->ExecProcNode = run_and_note_relpages;
+		(void) node_wrapper_add(node, run_and_note_relpages, NULL);
 	}
 	return planstate_tree_walker(node, watch_class_scans, arg);
 }

@@ -421,7 +421,7 @@ static void
 become(PlanState *node, ExecProcNodeMtd by)
 {
 	if (node->ExecProcNode == node->ExecProcNodeReal)
-		node->ExecProcNode = by;	/* else it is measured, and calls the other one */
+		node->ExecProcNode = by;	/* else it is measured or wrapped (util/node_wrapper.h), and calls the other one */
 	node->ExecProcNodeReal = by;
 }
 

@@ -8,6 +8,7 @@
 #include "state/replica/replicas.h"
 #include "state/replica/resharded.h"
 #include "util/hash_table.h"
+#include "util/node_wrapper.h"
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
@@ -41,8 +42,6 @@ typedef struct SeenPage
 /* A plan node whose rows have ctids. It lives as long as its statement. */
 typedef struct Watch
 {
-	dlist_node link;
-	MemoryContextCallback on_end;
 	PlanState *node;
 	const List *roots;
 	SeenKind kind;
@@ -50,7 +49,6 @@ typedef struct Watch
 	uint64 count;
 } Watch;
 
-static dlist_head watches = DLIST_STATIC_INIT(watches);
 static MemoryContext seen_context; /* outlives the transaction (invariant 5) */
 
 static struct
@@ -193,29 +191,13 @@ static void note_row(Watch *watch, TupleTableSlot *row)
 	MemoryContextSwitchTo(caller);
 }
 
-static TupleTableSlot *run_and_note_row(PlanState *node)
+static TupleTableSlot *run_and_note_row(NodeWrapper *wrapper)
 {
-	TupleTableSlot *row;
-	dlist_iter each;
+	TupleTableSlot *row = node_wrapper_read(wrapper);
 
-	if (node->instrument != NULL)
-		InstrStartNode(node->instrument);
-	row = node->ExecProcNodeReal(node);
-	if (node->instrument != NULL)
-		InstrStopNode(node->instrument, TupIsNull(row) ? 0 : 1);
-	dlist_foreach (each, &watches)
-	{
-		Watch *watch = dlist_container(Watch, link, each.cur);
-
-		if (watch->node == node && !TupIsNull(row))
-			note_row(watch, row);
-	}
+	if (!TupIsNull(row))
+		note_row(wrapper->arg, row);
 	return row;
-}
-
-static void end_watch(void *watch)
-{
-	dlist_delete(&((Watch *) watch)->link);
 }
 
 static bool locks_rows(const PlannedStmt *plan)
@@ -244,15 +226,12 @@ void tid_seen_watch(QueryDesc *query, const List *roots, bool has_remote_table, 
 	MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 	Watch *watch = palloc(sizeof(Watch));
 
-	*watch = (Watch){.on_end = {end_watch, watch},
-					 .node = stores ? outerPlanState(query->planstate) : query->planstate,
+	*watch = (Watch){.node = stores ? outerPlanState(query->planstate) : query->planstate,
 					 .roots = list_copy(roots),
 					 .kind = kind_of_values(query),
 					 .prints = prints};
 	MemoryContextSwitchTo(caller);
-	dlist_push_head(&watches, &watch->link);
-	MemoryContextRegisterResetCallback(query->estate->es_query_cxt, &watch->on_end);
-	watch->node->ExecProcNode = run_and_note_row;
+	(void) node_wrapper_add(watch->node, run_and_note_row, watch);
 	forget_ended_values();
 	seen.has_remote_table |= has_remote_table;
 }

@@ -26,6 +26,7 @@
 #include "session/commit_internal.h"
 #include "session/read.h"
 #include "util/hash_table.h"
+#include "util/node_wrapper.h"
 
 #include "access/table.h"
 #include "access/tupconvert.h"
@@ -56,7 +57,6 @@ typedef struct Upsert
 	MemoryContextCallback on_free;
 	ModifyTableState *insert;
 	EState *estate;
-	ExecProcNodeMtd read_input;
 	bool updates;
 	bool has_waited;
 	uint64 required; /* an index of group 1 that all searches must show */
@@ -326,26 +326,16 @@ static TupleTableSlot *examine_row(Upsert *upsert, TupleTableSlot *row)
 
 /* ---- statements ---- */
 
-static Upsert *find_upsert(const PlanState *input)
+static TupleTableSlot *next_row(NodeWrapper *input)
 {
-	dlist_iter iter;
-
-	dlist_foreach (iter, &upserts)
-		if (outerPlanState(dlist_container(Upsert, link, iter.cur)->insert) == input)
-			return dlist_container(Upsert, link, iter.cur);
-	return NULL;
-}
-
-static TupleTableSlot *next_row(PlanState *input)
-{
-	Upsert *upsert = find_upsert(input);
+	Upsert *upsert = input->arg;
 
 	if (upsert->exchanged[0] != NULL)
 		exchange_results(upsert);
 	upsert->exchanged[0] = NULL;
 	for (;;)
 	{
-		TupleTableSlot *row = upsert->read_input(input);
+		TupleTableSlot *row = node_wrapper_read(input);
 
 		if (TupIsNull(row))
 			return NULL;
@@ -383,13 +373,12 @@ static void watch_plan(PlanState *plan)
 		((ModifyTable *) plan->plan)->onConflictAction == ONCONFLICT_NONE)
 		return;
 	table = insert->rootResultRelInfo->ri_RelationDesc;
-	if (find_upsert(outerPlanState(plan)) != NULL || !may_have_global_keys(table))
+	if (node_wrapper_exists(outerPlanState(plan), next_row) || !may_have_global_keys(table))
 		return;
 	caller = MemoryContextSwitchTo(memory);
 	upsert = palloc0(sizeof(Upsert));
 	upsert->insert = insert;
 	upsert->estate = plan->state;
-	upsert->read_input = outerPlanState(plan)->ExecProcNodeReal;
 	upsert->updates = ((ModifyTable *) plan->plan)->onConflictAction == ONCONFLICT_UPDATE;
 	upsert->targets = hash_table_create("nodedb targets", 8, sizeof(Oid), sizeof(Target), memory);
 	upsert->row = table_slot_create(table, &plan->state->es_tupleTable);
@@ -398,7 +387,7 @@ static void watch_plan(PlanState *plan)
 	upsert->on_free = (MemoryContextCallback){.func = forget_upsert, .arg = upsert};
 	dlist_push_head(&upserts, &upsert->link);
 	MemoryContextRegisterResetCallback(memory, &upsert->on_free);
-	ExecSetExecProcNode(outerPlanState(plan), next_row);
+	(void) node_wrapper_add(outerPlanState(plan), next_row, upsert);
 	MemoryContextSwitchTo(caller);
 }
 

@@ -325,14 +325,14 @@ bool insert_batch_search(IndexScanDesc scan, HeapTuple *row)
 	return answer == UPSERT_KNOWN;
 }
 
-static TupleTableSlot *next_upsert_row(PlanState *input)
+static TupleTableSlot *next_upsert_row(NodeWrapper *input)
 {
 	TupleTableSlot *row = upsert_next_row(current->upsert);
 
 	if (row != NULL)
 		return row;
 	send_rows(current);
-	return upsert_read_window(current->upsert) ? upsert_next_row(current->upsert) : NULL;
+	return upsert_read_window(current->upsert, input) ? upsert_next_row(current->upsert) : NULL;
 }
 
 static void begin_upsert(Batch *batch, ModifyTableState *insert)
@@ -348,7 +348,7 @@ static void begin_upsert(Batch *batch, ModifyTableState *insert)
 		batch->upsert = upsert_create(insert);
 	batch->is_disabled = batch->upsert == NULL;
 	if (batch->upsert != NULL)
-		ExecSetExecProcNode(outerPlanState(insert), next_upsert_row);
+		(void) node_wrapper_add(outerPlanState(insert), next_upsert_row, NULL);
 }
 
 static bool has_on_conflict(const QueryDesc *query)

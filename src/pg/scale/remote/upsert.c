@@ -47,8 +47,6 @@ typedef struct Arbiter
 struct Upsert
 {
 	Relation target;
-	PlanState *input;
-	ExecProcNodeMtd read_input;
 	bool is_at_end;
 	TupleTableSlot *slot;
 	HTAB *arbiters;
@@ -100,7 +98,7 @@ Upsert *upsert_create(ModifyTableState *insert)
 		return NULL;
 	caller = MemoryContextSwitchTo(memory);
 	upsert = palloc(sizeof(Upsert));
-	*upsert = (Upsert){target, input, input->ExecProcNodeReal};
+	*upsert = (Upsert){.target = target};
 	upsert->slot = ExecInitExtraTupleSlot(estate, ExecGetResultType(input), &TTSOpsHeapTuple);
 	upsert->arbiters =
 		hash_table_create("nodedb arbiters", 8, sizeof(Oid), sizeof(Arbiter), memory);
@@ -125,7 +123,7 @@ static Size keep_input_row(Upsert *upsert, TupleTableSlot *slot)
 	return row->tuple->t_len;
 }
 
-bool upsert_read_window(Upsert *upsert)
+bool upsert_read_window(Upsert *upsert, const NodeWrapper *input)
 {
 	Size bytes = 0;
 
@@ -137,7 +135,7 @@ bool upsert_read_window(Upsert *upsert)
 									   upsert->window);
 	for (int count = 1; !upsert->is_at_end; count++)
 	{
-		TupleTableSlot *slot = upsert->read_input(upsert->input);
+		TupleTableSlot *slot = node_wrapper_read(input);
 
 		upsert->is_at_end = TupIsNull(slot);
 		if (upsert->is_at_end)

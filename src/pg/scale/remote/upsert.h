@@ -19,6 +19,8 @@
 
 #include "nodedb.h"
 
+#include "util/node_wrapper.h"
+
 #include "access/genam.h"
 #include "access/relscan.h"
 #include "nodes/execnodes.h"
@@ -32,7 +34,7 @@ extern Upsert *upsert_create(ModifyTableState *insert);
 /* Returns the input's next row in place of its own function, or NULL at the end of a window. */
 extern TupleTableSlot *upsert_next_row(Upsert *upsert);
 /* Returns false at the end of the input. */
-extern bool upsert_read_window(Upsert *upsert);
+extern bool upsert_read_window(Upsert *upsert, const NodeWrapper *input);
 extern int upsert_window_rows(const Upsert *upsert);
 
 typedef enum UpsertAnswer
