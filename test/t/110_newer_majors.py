@@ -423,6 +423,20 @@ def nodes_read_and_guard_their_disks_each_in_its_way(c):
     same_everywhere(c, "wide")
 
 
+@since(18)
+def the_scans_of_a_serializable_cascade_keep_their_filters(c):
+    """Version 18 has separate functions for scans with and without a filter."""
+    c.execute(1, """CREATE TABLE shelf (id int PRIMARY KEY); CREATE TABLE reader (name text);
+        CREATE TABLE book (id int, shelf int REFERENCES shelf ON DELETE CASCADE);
+        CREATE TABLE notice (book int, reader text);
+        CREATE RULE tell AS ON DELETE TO book
+            DO ALSO INSERT INTO notice VALUES (OLD.id, (SELECT name || OLD.id FROM reader));
+        INSERT INTO shelf VALUES (1), (2); INSERT INTO book VALUES (1, 1), (2, 2);
+        INSERT INTO reader VALUES ('ann')""")
+    c.execute(1, "BEGIN ISOLATION LEVEL SERIALIZABLE; DELETE FROM shelf WHERE id = 1; COMMIT")
+    everywhere(c, "TABLE notice", [("1", "ann1")])
+
+
 @since(17)
 def a_node_with_another_locale_provider_is_told(c):
     i = c.new_server()

@@ -15,7 +15,7 @@
  *   the queries of foreign keys: they lock the row that they look for, and that lock is a key; what they must not see is protected by it
  *
  * How: a node's ExecProcNode is wrapped. Its scan keys hold the values looked for once it has run, so they are noted after its first call, and after the first one behind
- * each rescan, of which a callback of its expression context tells. All nodes of a type have one function to call, so wrapping needs no memory of each.
+ * each rescan, of which a callback of its expression context tells. All index scans of a type have one function to call, so wrapping needs no memory of each.
  *
  * Invariant: tableam_scan_cover names a table only inside a call of its node; a query nested there covers its own.
  */
@@ -24,6 +24,7 @@
 #include "foreign_key_query.h"
 #include "serial_progress.h"
 #include "shmem.h"
+#include "util/node_wrapper.h"
 #include "util/process_mode.h"
 #include "session.h"
 #include "capture/parallel_reads.h"
@@ -48,7 +49,6 @@
 static ExecProcNodeMtd run_index_scan = NULL;
 static ExecProcNodeMtd run_index_only_scan = NULL;
 static ExecProcNodeMtd run_bitmap_scan = NULL;
-static ExecProcNodeMtd run_seq_scan = NULL;
 
 #define COMBINATIONS_MAX 1000	/* of values that one call of a node looks for */
 
@@ -410,10 +410,8 @@ original_of(PlanState *node)
 			return &run_index_scan;
 		case T_IndexOnlyScanState:
 			return &run_index_only_scan;
-		case T_BitmapHeapScanState:
-			return &run_bitmap_scan;
 		default:
-			return &run_seq_scan;
+			return &run_bitmap_scan;
 	}
 }
 
@@ -516,26 +514,37 @@ noted_scan(PlanState *node)
 	return slot;
 }
 
-/* Of a foreign key's query. */
+/* Of a foreign key's query. Since PostgreSQL 18, the function of a sequential scan depends on its filter and its columns. */
 static TupleTableSlot *
-covered_seq_scan(PlanState *node)
+covered_seq_scan(NodeWrapper *wrapper)
 {
-	TupleTableSlot *slot = run_covered(node, false);
+	Relation	rel = ((ScanState *) wrapper->node)->ss_currentRelation;
+	ScanCover	outer = tableam_scan_cover;
+	TupleTableSlot *slot;
 
-	if (TupIsNull(slot) && node->state->es_crosscheck_snapshot == InvalidSnapshot)
-		readset_relation(((ScanState *) node)->ss_currentRelation);
+	tableam_scan_cover = (ScanCover) {RelationGetRelid(rel), false};
+	slot = node_wrapper_read(wrapper);
+	tableam_scan_cover = outer;
+	if (TupIsNull(slot) && wrapper->node->state->es_crosscheck_snapshot == InvalidSnapshot)
+		readset_relation(rel);
 	return slot;
 }
 
-static void
-wrap(PlanState *node, ExecProcNodeMtd by)
+static bool
+reads_are_wanted(const PlanState *node)
 {
-	Relation	rel = ((ScanState *) node)->ss_currentRelation;
+	Relation	rel = ((const ScanState *) node)->ss_currentRelation;
 
-	if (node->ExecProcNodeReal == by || rel == NULL || !nodedb_is_distributed(rel) || !readset_wanted(rel))
+	return rel != NULL && nodedb_is_distributed(rel) && readset_wanted(rel);
+}
+
+static void
+wrap_index_scan(PlanState *node)
+{
+	if (node->ExecProcNodeReal == noted_scan || !reads_are_wanted(node))
 		return;
 	*original_of(node) = node->ExecProcNodeReal;
-	node->ExecProcNodeReal = by;
+	node->ExecProcNodeReal = noted_scan;
 }
 
 static bool
@@ -544,9 +553,9 @@ visit(PlanState *node, void *arg)
 	if (node == NULL)
 		return false;
 	if (IsA(node, IndexScanState) || IsA(node, IndexOnlyScanState) || IsA(node, BitmapHeapScanState))
-		wrap(node, noted_scan);
-	else if (IsA(node, SeqScanState) && is_of_foreign_key(node->state))
-		wrap(node, covered_seq_scan);
+		wrap_index_scan(node);
+	else if (IsA(node, SeqScanState) && is_of_foreign_key(node->state) && reads_are_wanted(node) && !node_wrapper_exists(node, covered_seq_scan))
+		(void) node_wrapper_add(node, covered_seq_scan, NULL);
 	return planstate_tree_walker(node, visit, arg);
 }
 
