@@ -36,6 +36,18 @@ def only_an_index_that_changes_their_keys_excludes_row_locks(c):
 
 
 @test
+def a_key_without_a_hash_function_does_not_keep_row_locks(c):
+    for constraint in "NOT NULL UNIQUE", "PRIMARY KEY":
+        make(c, f"CREATE TABLE price (amount money {constraint}, name text);"
+             "INSERT INTO price VALUES (1, 'one')")
+        with c.connect(2) as worker:
+            worker.execute("BEGIN; TABLE price FOR UPDATE")
+            fails("55P03", c.execute, 1,
+                  "SET lock_timeout = 200; CREATE UNIQUE INDEX z_last ON price (name)")
+        make(c, "DROP TABLE price")
+
+
+@test
 def no_lease_is_taken_under_the_old_name_of_a_schema(c):
     make(c, "CREATE SCHEMA s0 CREATE SEQUENCE s CACHE 20",
          "CREATE VIEW draws AS SELECT nextval('s0.s') FROM generate_series(1, 30000)")

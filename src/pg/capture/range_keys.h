@@ -71,6 +71,8 @@ extern TxnPart range_keys_add(const TxnPart *part);
 /* ---- shared with the keys of values (writeset_relation.c, writeset_keys.c) ---- */
 
 extern bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx);
+/* Whether that succeeds for a column of a B-tree. This needs no lock on the index. */
+extern bool key_column_is_hashable(Oid opclass, Oid typid);
 extern uint64 key_column_hash(KeyColumn *column, Datum value);
 
 #endif

@@ -179,16 +179,12 @@ static bool find_hash_function(Oid equality, Oid *function, HashKind *kind)
 }
 
 /* false: no hash agrees with this column's equality on every node. */
-bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx)
+static bool choose_hash(KeyColumn *column, Oid opcintype, int16 equal_strategy, Oid typid, MemoryContext cx)
 {
 	Oid			base = getBaseType(typid);
-	Oid			opcintype = index->rd_opcintype[i];
-	Oid			equality = get_opfamily_member(index->rd_opfamily[i], opcintype, opcintype,
-											   index->rd_rel->relam == HASH_AM_OID ? HTEqualStrategyNumber : BTEqualStrategyNumber);
+	Oid			equality = get_opfamily_member(column->family, opcintype, opcintype, equal_strategy);
 	Oid			function;
 
-	column->collation = index->rd_indcollation[i];
-	column->family = index->rd_opfamily[i];
 	if (!OidIsValid(equality) || !find_hash_function(equality, &function, &column->kind))
 		return false;
 	if (value_holds_oids(base))
@@ -213,6 +209,20 @@ bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, Memory
 	}
 	fmgr_info_cxt(function, &column->hash, cx);
 	return true;
+}
+
+bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx)
+{
+	column->collation = index->rd_indcollation[i];
+	column->family = index->rd_opfamily[i];
+	return choose_hash(column, index->rd_opcintype[i], index->rd_rel->relam == HASH_AM_OID ? HTEqualStrategyNumber : BTEqualStrategyNumber, typid, cx);
+}
+
+bool key_column_is_hashable(Oid opclass, Oid typid)
+{
+	KeyColumn	column = {.family = get_opclass_family(opclass)};
+
+	return choose_hash(&column, get_opclass_input_type(opclass), BTEqualStrategyNumber, typid, CurrentMemoryContext);
 }
 
 static uint64 index_seed(uint64 relation_hash, const char *kind, const char *name)

@@ -17,6 +17,7 @@
 
 #include "ddl.h"
 
+#include "capture/range_keys.h"
 #include "capture/writeset.h"
 #include "locks/ended.h"
 #include "locks/owner.h"
@@ -103,53 +104,70 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
-/* Whether the index gives every row a key that comes before that of an index with this name. */
-static bool names_rows_before(HeapTuple row, const char *name)
+/* Whether the index gives every row a key for its locks. */
+static bool names_all_rows(HeapTuple row)
 {
 	Form_pg_index form = (Form_pg_index) GETSTRUCT(row);
-	const char *own_name = get_rel_name(form->indexrelid);
-	bool names_all = form->indisunique && form->indisvalid && form->indimmediate &&
-					 heap_attisnull(row, Anum_pg_index_indpred, NULL);
+	bool is_null;
+	const oidvector *classes = (oidvector *) DatumGetPointer(
+		SysCacheGetAttr(INDEXRELID, row, Anum_pg_index_indclass, &is_null));
 
-	for (int i = 0; names_all && i < form->indnkeyatts; i++)
+	if (!form->indisunique || !form->indisvalid || !form->indimmediate ||
+		!heap_attisnull(row, Anum_pg_index_indpred, NULL))
+		return false;
+	for (int i = 0; i < form->indnkeyatts; i++)
 	{
-		HeapTuple column = SearchSysCacheCopyAttNum(form->indrelid, form->indkey.values[i]);
+		HeapTuple tuple = SearchSysCacheCopyAttNum(form->indrelid, form->indkey.values[i]);
+		Form_pg_attribute column = tuple != NULL ? (Form_pg_attribute) GETSTRUCT(tuple) : NULL;
 
-		names_all = column != NULL && ((Form_pg_attribute) GETSTRUCT(column))->attnotnull;
+		if (column == NULL || !column->attnotnull ||
+			!key_column_is_hashable(classes->values[i], column->atttypid))
+			return false;
 	}
-	return names_all && own_name != NULL && strcmp(own_name, name) < 0;
+	return true;
+}
+
+/* Returns a name that does not sort after the new index's, or "" if none is known. */
+static const char *lowest_name(const IndexStmt *stmt, const char *table)
+{
+	const char *name = stmt->idxname;
+	ListCell *cell;
+
+	foreach (cell, stmt->indexParams)
+		if (lfirst_node(IndexElem, cell)->name == NULL)
+			return ""; /* the parser may yet turn the expression into a column */
+	/* A generated name begins like this, unless it is truncated. */
+	if (name == NULL || strcmp(table, stmt->relation->relname) != 0)
+		name = psprintf("%s_%s", table, linitial_node(IndexElem, stmt->indexParams)->name);
+	return strlen(table) > NAMEDATALEN / 3 || strlen(name) > 2 * NAMEDATALEN / 3 ? "" : name;
 }
 
 /*
- * Without a primary key, the first unique index in the order of names gives the keys of row locks
+ * The primary key gives the keys of row locks, or else the first unique index in the order of names
  * (capture/writeset_keys.c). A new one that takes this place must wait for their holders.
  */
 static bool changes_row_keys(const IndexStmt *stmt, Oid relid)
 {
 	const char *table = get_rel_name(relid);
-	const char *name = stmt->idxname;
+	const char *name;
 	bool changes = true;
 	SysScanDesc scan;
 	HeapTuple row;
-	ListCell *cell;
-	Oid key;
 
 	if (!stmt->unique || stmt->whereClause != NULL || table == NULL ||
-		get_rel_relkind(relid) == RELKIND_MATVIEW ||
-		get_primary_key_attnos(relid, false, &key) != NULL)
+		get_rel_relkind(relid) == RELKIND_MATVIEW)
 		return false;
-	foreach (cell, stmt->indexParams)
-		if (lfirst_node(IndexElem, cell)->name == NULL)
-			return true; /* the parser may yet turn the expression into a column */
-	/* A generated name begins like this, unless it is truncated. */
-	if (name == NULL || strcmp(table, stmt->relation->relname) != 0)
-		name = psprintf("%s_%s", table, linitial_node(IndexElem, stmt->indexParams)->name);
-	if (strlen(table) > NAMEDATALEN / 3 || strlen(name) > 2 * NAMEDATALEN / 3)
-		return true;
+	name = lowest_name(stmt, table);
 	scan =
 		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, relid);
 	while (changes && HeapTupleIsValid(row = systable_getnext(scan)))
-		changes = !names_rows_before(row, name);
+	{
+		Form_pg_index form = (Form_pg_index) GETSTRUCT(row);
+		const char *own_name = get_rel_name(form->indexrelid);
+		bool comes_first = form->indisprimary || (own_name != NULL && strcmp(own_name, name) < 0);
+
+		changes = !comes_first || !names_all_rows(row);
+	}
 	catalog_scan_end(scan);
 	return changes;
 }
