@@ -116,12 +116,14 @@ def a_node_is_not_ready_before_it_has_the_missed_schema_changes(c):
     def reason():
         return local(c, 2, "SELECT reason FROM nodedb.ready()")
 
+    c.execute(1, "CREATE TYPE size AS ENUM ('small')")
     mislay(c, "most", 2)
     c.execute(1, "INSERT INTO most VALUES (2)")
     wait_reported(c, 1, 2)
     c.execute(1, "CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE missed (id int);"
-                 "ALTER TABLE other ADD note text")
+                 "ALTER TABLE other ADD note text; ALTER TYPE size ADD VALUE 'large'")
     missed = {"TABLE missed": "42P01", "SELECT note FROM other": "42703",
+              "SELECT 'large'::size": "22P02",
               "SELECT 'ok'::mood": "42704", "INSERT INTO other VALUES (9, 'x')": "42601"}
     for sql, sqlstate in missed.items():
         fails(sqlstate, local, c, 2, sql)

@@ -33,6 +33,7 @@ CASES = [("SELECT", "SELECT count(*) FROM p WHERE id = 1", "1"),
 TABLE = "CREATE TABLE t (id int); INSERT INTO t VALUES (1);"
 BODY = ("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql"
         " AS $$DECLARE n int = nextval('s'); BEGIN INSERT INTO t VALUES (%d); RETURN 0; END$$;")
+ROUTINE = "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN %s RETURN 0; END';"
 # These changes are missed one at a time: the schema, the change, and then the columns of CASES.
 SINGLE_CASES = [
     ("CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t (id int, label e);"
@@ -50,6 +51,8 @@ SINGLE_CASES = [
     ("CREATE TABLE pair (a int, b int); CREATE TABLE t (v pair)",
      "ALTER TABLE pair DROP a, ADD a int",
      "SELECT", "INSERT INTO t VALUES ('(1,2)') RETURNING (v).a", "2"),
+    (TABLE + "CREATE TABLE pair (a int, b int)", "ALTER TABLE pair DROP a, ADD a int",
+     "SELECT", "UPDATE t SET id = ('(1,2)'::pair).a RETURNING id", "2"),
     (TABLE + "CREATE ROLE staff; CREATE ROLE newcomer; GRANT SELECT ON t TO PUBLIC;"
      "ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t TO staff USING (true)",
      "CREATE ROLE team IN ROLE staff ROLE newcomer",
@@ -59,7 +62,10 @@ SINGLE_CASES = [
     (TABLE, "CREATE SCHEMA unrelated CREATE TABLE t (id serial PRIMARY KEY); CREATE ROLE unrelated",
      "BEGIN", "UPDATE t SET id = 2 RETURNING id", "2"),
 ] + [(TABLE, "DROP TABLE t", "SELECT",
-      "CREATE TABLE IF NOT EXISTS t (id int); SELECT count(*) FROM t", "0")] * 3
+      "CREATE TABLE IF NOT EXISTS t (id int); SELECT count(*) FROM t", "0")] * 3 + [
+    (TABLE + "SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_create(7);"
+     + ROUTINE % change, ROUTINE % "", "BEGIN", "SELECT f()", "40001")
+    for change in ("TRUNCATE t;", "DROP TABLE t;", "PERFORM lo_unlink(7);", "NOTIFY job;")]
 
 
 def expect(session, statement, expected):

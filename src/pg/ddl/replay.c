@@ -319,6 +319,13 @@ is_kind_of_relation(ObjectType type)
 	return type == OBJECT_TABLE || type == OBJECT_INDEX || type == OBJECT_SEQUENCE || type == OBJECT_VIEW || type == OBJECT_MATVIEW;
 }
 
+/* Any expression can use a table's row type without naming the table. */
+static bool
+changes_row_type(const AlterTableCmd *command)
+{
+	return command->subtype == AT_AddColumn || command->subtype == AT_DropColumn || command->subtype == AT_AlterColumnType;
+}
+
 /* The list only spares a lagging node's clients a retry after the most frequent commands. */
 static SchemaReach
 reach_of(Node *stmt)
@@ -337,14 +344,18 @@ reach_of(Node *stmt)
 		case T_RefreshMatViewStmt:
 		case T_ReindexStmt:
 		case T_TruncateStmt:
-		case T_ViewStmt:
 			return SCHEMA_REACHES_RELATIONS;
+		case T_ViewStmt:
+			return ((ViewStmt *) stmt)->replace ? SCHEMA_REACHES_ALL : SCHEMA_REACHES_RELATIONS;
 		case T_CreateRoleStmt:
 			foreach(lc, ((CreateRoleStmt *) stmt)->options)
 				if (strcmp(lfirst_node(DefElem, lc)->defname, "rolemembers") == 0 || strcmp(lfirst_node(DefElem, lc)->defname, "adminmembers") == 0)
 					return SCHEMA_REACHES_ALL;
 			return SCHEMA_REACHES_RELATIONS;
 		case T_AlterTableStmt:
+			foreach(lc, ((AlterTableStmt *) stmt)->cmds)
+				if (changes_row_type(lfirst_node(AlterTableCmd, lc)))
+					return SCHEMA_REACHES_ALL;
 			type = ((AlterTableStmt *) stmt)->objtype;
 			break;
 		case T_DropStmt:

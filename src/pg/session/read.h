@@ -30,6 +30,8 @@ extern void read_know_groups(void);
 extern void read_know_schema(void);
 /* The same, but only if this node lags and the session's reads are strong. Returns whether it has waited. */
 extern bool read_schema_catch_up(void);
+/* Before any replicated change: fails if the calling function may be outdated. */
+extern void read_schema_before_change(void);
 /* As read_know_schema(), for the rows of one data group. */
 extern void read_know(NdGroupId group);
 /* The same for all data groups that this node holds. */

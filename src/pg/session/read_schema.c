@@ -8,9 +8,11 @@
  *
  * Invariants:
  * 1. A message that arrives in such a period waits for all schema changes before it uses a replicated
- *    table. That includes a plain INSERT, and a query whose partitions are all pruned.
+ *    table, or before a function changes anything replicated. That includes a plain INSERT, and a
+ *    query whose partitions are all pruned.
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
- *    anything but relations is assumed to do so, because a plan does not name all that it depends on.
+ *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
+ *    that it depends on.
  * 3. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
@@ -22,6 +24,8 @@
 #include "state/commit/schema_version.h"
 #include "util/planted_bugs.h"
 #include "util/relcache_callbacks.h"
+#include "util/rights.h"
+#include "util/user_code.h"
 #include "wait.h"
 
 #include "access/xact.h"
@@ -108,23 +112,6 @@ static int count_visible(const List *relations)
 	return count;
 }
 
-/* The type of such a column can be another table, which the plan does not name. */
-static bool has_row_columns(const List *relations)
-{
-	ListCell *cell;
-
-	foreach (cell, relations)
-		for (AttrNumber column = 1; get_attname(lfirst_oid(cell), column, true) != NULL; column++)
-		{
-			Oid type = get_atttype(lfirst_oid(cell), column);
-
-			if (OidIsValid(type) &&
-				(type_is_rowtype(type) || type_is_rowtype(get_base_element_type(type))))
-				return true;
-		}
-	return false;
-}
-
 static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 {
 	static bool is_registered = false;
@@ -151,8 +138,15 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 		return false;
 	/* Autovacuum invalidates relations too. */
 	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
-		   (!is_outdated && count_visible(plan->relationOids) == visible_count &&
-			!has_row_columns(plan->relationOids));
+		   (!is_outdated && count_visible(plan->relationOids) == visible_count);
+}
+
+pg_noreturn static void raise_outdated(void)
+{
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access because the schema has changed"),
+					errdetail("This node was behind the others when it planned the statement."),
+					errhint("Retry the transaction.")));
 }
 
 bool read_schema_before_query(QueryDesc *query, bool must_read)
@@ -167,12 +161,19 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 	if (plan_survives_wait(plan, read_may_let_go(query)))
 		return true;
 	if (!read_may_let_go(query))
-		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-						errmsg("could not serialize access because the schema has changed"),
-						errdetail("This node was behind the others when it planned the statement."),
-						errhint("Retry the transaction.")));
+		raise_outdated();
 	read_again_later(query);
 	return false;
+}
+
+/* A client's own command is analyzed only after it has caught up. */
+void read_schema_before_change(void)
+{
+	if (likely(!must_wait()) || !nodedb_replicate_ddl || !user_code_may_be_running() ||
+		rights_are_nodedbs())
+		return;
+	if (!await_changes(false) || was_replayed(SCHEMA_REACHES_ALL))
+		raise_outdated();
 }
 
 bool read_schema_catch_up(void)

@@ -205,6 +205,7 @@ session_before_utility(void)
 {
 	check_not_committing();
 	check_member();
+	read_schema_before_change();
 	session_announce();
 	session_check_doomed();
 	idempotency_claim();
@@ -218,6 +219,7 @@ session_before_write(Relation rel)
 		session_before_utility();
 	else
 	{
+		read_schema_before_change();
 		session_check_doomed();
 		idempotency_claim();
 	}

@@ -26,6 +26,8 @@ static bool depends_on_schema(const ErrorData *error)
 	if (code == ERRCODE_UNDEFINED_TABLE || code == ERRCODE_UNDEFINED_COLUMN ||
 		code == ERRCODE_UNDEFINED_SCHEMA)
 		return true;
+	if (code == ERRCODE_INVALID_TEXT_REPRESENTATION)
+		return error->funcname != NULL && strcmp(error->funcname, "enum_in") == 0;
 	/* The other errors of parse analysis point into a statement, as those of the grammar do. */
 	return ERRCODE_TO_CATEGORY(code) == ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION &&
 		   (error->cursorpos > 0 || error->internalpos > 0) && error->filename != NULL &&

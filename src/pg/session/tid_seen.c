@@ -9,6 +9,7 @@
 #include "state/replica/resharded.h"
 #include "util/hash_table.h"
 #include "util/node_wrapper.h"
+#include "util/user_code.h"
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
@@ -131,16 +132,6 @@ static void choose_only_value(void)
 		remember_tid(seen.list_roots, &seen.list_first, SEEN_CHOSEN);
 }
 
-/* The protocol's messages with parameters have an error context, but so does every function. */
-static bool is_in_function(void)
-{
-	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
-		 context = context->previous)
-		if (context->callback != ParamsErrorCallback)
-			return true;
-	return false;
-}
-
 /* ---- watching a statement ---- */
 
 static void note_tid(Watch *watch, const ItemPointerData *tid)
@@ -214,7 +205,7 @@ static SeenKind kind_of_values(const QueryDesc *query)
 {
 	if (query->plannedstmt->hasReturning || locks_rows(query->plannedstmt))
 		return SEEN_CHOSEN;
-	if (query->operation != CMD_SELECT || is_in_function() ||
+	if (query->operation != CMD_SELECT || user_code_may_be_running() ||
 		(query->dest != NULL && query->dest->mydest == DestIntoRel))
 		return SEEN_IN_SERVER;
 	return SEEN_LISTED;
@@ -243,7 +234,8 @@ bool tid_seen_has(const List *roots, const ItemPointerData *tid, bool is_from_ta
 	forget_ended_values();
 	choose_only_value();
 	return is_remembered(roots, tid, SEEN_CHOSEN) ||
-		   ((is_from_table || is_in_function()) && is_remembered(roots, tid, SEEN_IN_SERVER));
+		   ((is_from_table || user_code_may_be_running()) &&
+			is_remembered(roots, tid, SEEN_IN_SERVER));
 }
 
 bool tid_seen_is_list(const List *roots, const List *tids)

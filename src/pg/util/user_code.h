@@ -10,6 +10,7 @@
 #include "access/transam.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "nodes/params.h"
 #include "utils/syscache.h"
 
 /* Returns InvalidOid unless the function is user code. */
@@ -35,7 +36,17 @@ static inline bool function_is_user_code(Oid function)
 	return OidIsValid(user_code_language(function));
 }
 
-/* The same as a callback for check_functions_in_node(). */
+/* Every function adds an error context. So do COPY, SPI and the protocol's messages with parameters. */
+static inline bool user_code_may_be_running(void)
+{
+	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
+		 context = context->previous)
+		if (context->callback != ParamsErrorCallback)
+			return true;
+	return false;
+}
+
+/* function_is_user_code() as a callback for check_functions_in_node(). */
 static inline bool user_code_checker(Oid function, void *context)
 {
 	return function_is_user_code(function);
