@@ -131,6 +131,15 @@ values_left(const SequenceInfo *info, int128 first)
 	return first < info->min ? 0 : (first - info->min) / -(int128) info->increment + 1;
 }
 
+/* A lease can be lost, and other nodes cannot use it, so it takes only a part of a sequence that can run out. */
+uint64
+row_lease_size(const SequenceInfo *info, int128 first, uint64 wanted)
+{
+	int128		room = values_left(info, first);
+
+	return (uint64) Min((int128) wanted, info->cycle ? room : Max(room / SHARE_OF_ROOM, 1));
+}
+
 Staged *
 row_lease(const SequenceInfo *info, uint64 wanted)
 {
@@ -138,7 +147,6 @@ row_lease(const SequenceInfo *info, uint64 wanted)
 	Row			row;
 	Lease		lease;
 	int128		first;
-	int128		room;
 
 	row_check_cycle(info);
 	session_internal_begin(&caller);
@@ -153,10 +161,8 @@ row_lease(const SequenceInfo *info, uint64 wanted)
 		first = info->increment > 0 ? info->min : info->max;
 		row.generation++;		/* so that leases of different rounds cannot be confused */
 	}
-	room = values_left(info, first);
 	lease.next = (int64) first;
-	/* A lease can be lost, and other nodes cannot use it, so it takes only a part of a sequence that can run out. */
-	lease.left = (uint64) Min((int128) wanted, info->cycle ? room : Max(room / SHARE_OF_ROOM, 1));
+	lease.left = row_lease_size(info, first, wanted);
 	lease.increment = info->increment;
 	lease.generation = row.generation;
 	row.last = lease_last(&lease);

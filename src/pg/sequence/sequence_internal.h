@@ -14,6 +14,8 @@
 #include "utils/queryenvironment.h"
 #include "utils/timestamp.h"
 
+#define BLOCK_GROWTH 1000		/* the largest lease, as a multiple of nodedb.sequence_block */
+
 /* Take the next value; false: the lease is empty. */
 static inline bool
 lease_draw(Lease *lease, int64 *value)
@@ -203,6 +205,8 @@ extern bool names_reused(Oid oid, const SequenceName *sequence);
 extern Oid	row_table(void);	/* InvalidOid: the extension is older, or not here */
 /* Lease up to `wanted` values. */
 extern Staged *row_lease(const SequenceInfo *info, uint64 wanted);
+/* How many of the wanted values a lease from `first` gets. */
+extern uint64 row_lease_size(const SequenceInfo *info, int128 first, uint64 wanted);
 /* Raises an error for a CYCLE sequence during a rolling upgrade. */
 extern void row_check_cycle(const SequenceInfo *info);
 /* Returns false if there is no row. */

@@ -30,7 +30,6 @@
 #include "utils/wait_event.h"
 
 #define GRACE_MS 5000			/* beyond nodedb.commit_timeout, after which the worker answers by itself */
-#define BLOCK_GROWTH 1000
 #define BLOCK_MAX 1000000000
 #define FAST_MS 1000
 #define MESSAGE_BYTES 256

@@ -11,8 +11,10 @@
  */
 #include "operate/adoption/adoption_internal.h"
 
+#include "sequence/sequence.h"
 #include "state/applier/stuck.h"
 #include "state/member/damage.h"
+#include "state/member/databases.h"
 #include "state/member/membership.h"
 #include "state/member/witness.h"
 #include "state/replica/replica_status.h"
@@ -72,20 +74,26 @@ static void refuse_live_cluster(void)
 
 void abandon_report_stuck(bool force)
 {
-	ereport(force ? WARNING : ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("this node is stuck, so its tables lack committed transactions"),
-			 errhint("See nodedb.status(). To give those transactions up, use force => true.")));
+	ereport(
+		force ? WARNING : ERROR,
+		(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+		 errmsg("this node is stuck, so its tables lack committed transactions"),
+		 force
+			 ? 0
+			 : errhint("See nodedb.status(). To give those transactions up, use force => true.")));
 }
 
 void abandon_report_damage(bool force)
 {
 	if (damage_table_count() > 0)
-		ereport(force ? WARNING : ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this node has damaged tables, which it cannot repair without its cluster"),
-				 errhint("See nodedb.status(). Keep another node instead, or drop the tables. To "
-						 "keep the rows that they have, use force => true.")));
+		ereport(
+			force ? WARNING : ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("this node has damaged tables, which it cannot repair without its cluster"),
+			 force
+				 ? 0
+				 : errhint("See nodedb.status(). Keep another node instead, or drop the tables. To "
+						   "keep the rows that they have, use force => true.")));
 }
 
 /* Returns the number of delivered entries that are not applied yet. */
@@ -137,6 +145,18 @@ static bool await_applier(void)
 	}
 }
 
+static void advance_sequences(void)
+{
+	int count = 0;
+
+	databases_run_in_each(sequence_pass_stored_values, &count, sizeof(count));
+	if (count > 0)
+		ereport(NOTICE,
+				(errmsg_plural("advanced %d sequence past the values that rows use",
+							   "advanced %d sequences past the values that rows use", count, count),
+				 errdetail("The server log names each sequence.")));
+}
+
 void abandon_apply_log(bool force)
 {
 	if (!await_applier())
@@ -147,8 +167,9 @@ void abandon_apply_log(bool force)
 				 errmsg("cannot apply the last " UINT64_FORMAT " entries of this node's log",
 						adoption_shared->abandonment.left_count),
 				 errdetail("They follow transactions that have not arrived completely."),
-				 errhint("To give those entries up, use force => true.")));
+				 force ? 0 : errhint("To give those entries up, use force => true.")));
 	await_wal_flush();
+	advance_sequences();
 }
 
 Datum nodedb_abandon_cluster(PG_FUNCTION_ARGS)
