@@ -17,6 +17,7 @@
 #include <string.h>
 
 #define GROUP_META 0			/* node/node.h: ND_GROUP_META */
+#define GROUP_SEQUENCER UINT32_MAX	/* ND_GROUP_SEQUENCER */
 
 static const char usage[] =
 "nodedb_logdump verifies and prints the replicated log of a nodedb node. It never changes the log.\n"
@@ -137,7 +138,7 @@ static void print_configuration(const uint8_t *data, size_t len)
 
 /* ---- entries ---- */
 
-static const char *const entry_names[] = {"?", "TXN", "CHUNK", "RESERVE", "CANCEL"};
+static const char *const entry_names[] = {"?", "TXN", "CHUNK", "RESERVE", "CANCEL", "MARKER", "OUTCOME"};
 
 /* Chunks of the transaction that was asked for. */
 static struct
@@ -147,6 +148,12 @@ static struct
 	size_t	   *end;
 	uint32_t	n;
 } pieces;
+
+/* The chunks of a multi-group transaction can have the same index in two groups. */
+static uint64_t piece_id(NdGroupId group, uint64_t index)
+{
+	return (uint64_t) group << 54 | index;
+}
 
 static void keep_piece(uint64_t index, const EntryHeader *h)
 {
@@ -164,7 +171,7 @@ static void keep_piece(uint64_t index, const EntryHeader *h)
 	pieces.end[pieces.n++] = pieces.bytes.len;
 }
 
-static void print_rows(const EntryHeader *h)
+static void print_rows(NdGroupId group, const EntryHeader *h)
 {
 	uint64_t   *chunks;
 	NdBuf		body;
@@ -189,7 +196,7 @@ static void print_rows(const EntryHeader *h)
 	{
 		uint32_t	p = 0;
 
-		while (p < pieces.n && pieces.index[p] != chunks[i])
+		while (p < pieces.n && pieces.index[p] != piece_id(group, chunks[i]))
 			p++;
 		if (p == pieces.n)
 		{
@@ -257,9 +264,9 @@ static void print_entry(const StoreWalkItem *item)
 		printf("\n");
 		return;
 	}
-	if (r->group == GROUP_META)
+	if (r->group == GROUP_META || r->group == GROUP_SEQUENCER)
 	{
-		printf("metadata, %u bytes\n", r->payload_len);
+		printf("%s, %u bytes\n", r->group == GROUP_META ? "metadata" : "sequencer record", r->payload_len);
 		return;
 	}
 	status = entry_decode(item->payload, r->payload_len, &h);
@@ -272,15 +279,17 @@ static void print_entry(const StoreWalkItem *item)
 		   (unsigned long long) h.base, h.n_keys, h.body_len);
 	if (h.n_chunks > 0)
 		printf(" and %u chunks", h.n_chunks);
+	if (h.kind == ENTRY_OUTCOME)
+		printf(", %s", (h.flags & 1) != 0 ? "commit" : "abort");
 	if (h.database != 0)
 		printf(", database %u", h.database);
 	printf("\n");
 	if (want.keys)
 		print_keys(&h);
 	if (h.kind == ENTRY_CHUNK && want.has_txn)
-		keep_piece(r->index, &h);
-	if (h.kind == ENTRY_TXN && want.rows)
-		print_rows(&h);
+		keep_piece(piece_id(r->group, r->index), &h);
+	if ((h.kind == ENTRY_TXN || h.kind == ENTRY_MARKER) && want.rows)
+		print_rows(r->group, &h);
 }
 
 static void see_record(const StoreWalkItem *item)

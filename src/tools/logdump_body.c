@@ -216,10 +216,9 @@ static void print_utility(NdReader *r)
 	char		role[128];
 	char		session_role[128];
 	uint64_t	n;
-	uint8_t		kind;
+	uint8_t		format = nd_read_u8(r);
+	uint8_t		kind = nd_read_u8(r);
 
-	(void) nd_read_u8(r);
-	kind = nd_read_u8(r);
 	if (kind != 1)
 	{
 		printf(kind == 3 ? "    tables that are emptied for the next command; their rows follow\n" :
@@ -236,6 +235,8 @@ static void print_utility(NdReader *r)
 		read_text(r, text, sizeof(text));
 	if (read_text(r, text, sizeof(text)))
 		printf("    COMMAND as %s: %s\n", role[0] != '\0' ? role : "superuser", text);
+	if (format >= 6)
+		(void) nd_read_bytes(r, nd_reader_left(r));	/* the OIDs of its types, and the origin's results */
 }
 
 static void print_notification(NdReader *r, const char *kind)

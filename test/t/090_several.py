@@ -5,8 +5,10 @@
 """
 import os
 import signal
+import subprocess
 
 from harness import *
+from postgres import BIN
 from scenario import *
 
 GROUPS = 8
@@ -303,6 +305,17 @@ def a_node_that_joins_has_them_too(c):
 	c.wait_ready()
 	equal(c.value(i, "SELECT count(*) FROM nodedb.groups"), str(GROUPS + 2))
 	whole(c, key, "ok")
+
+
+@test
+def logdump_shows_the_parts_and_the_outcome(c):
+	with Cluster(nodes=1, init_options="data_groups => 2") as other:
+		make(other, "CREATE TABLE one (v text); CREATE TABLE two (v text)", "SELECT nodedb.place_table('two', 2)",
+			 "INSERT INTO one VALUES ('first part'); INSERT INTO two VALUES ('second part')")
+		text = subprocess.check_output([BIN + "/nodedb_logdump", "--rows", other.servers[1].data + "/nodedb"], text=True)
+	for wanted in (" MARKER ", " OUTCOME ", ", commit\n", "'first part'", "'second part'", "sequencer record"):
+		assert wanted in text, wanted
+	equal([line for line in text.splitlines() if "cannot be read" in line or "(null)" in line], [])
 
 
 @test
