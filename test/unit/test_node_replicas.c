@@ -801,6 +801,63 @@ static void a_schema_change_waits_for_a_detached_group(void **state)
 	assert_int_equal(parts, 2);
 }
 
+/* Node 4 keeps all data. Group 2 loses its majority after its vote. Returns its last leader. */
+static NdNodeId lose_group_of_learner(NdNodeId *stopped)
+{
+	NdNodeId leader;
+	NdNodeId outsider;
+
+	start_cluster(4, 2);
+	node_set_keep_all_data(node_of(4), true);
+	run_ticks(3 * KIT_ELECTION);
+	set_factor(2);
+	WAIT_FOR(kit_role(kit, 4, 2, 4) == RAFT_LEARNER);
+	leader = node_in(2, REPLICA_READY);
+	outsider = node_in(2, REPLICA_ABSENT);
+	*stopped = 6 - leader - outsider;
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 2, .node = leader}), ND_OK);
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 1, .node = outsider}), ND_OK);
+	kit->nodes[outsider].busy_group = 1;
+	commit_at(leader, 1);
+	propose_in_both_groups(leader, KEY_ROW_UPDATE);
+	run_ticks(KIT_ELECTION);
+	kit_stop(kit, *stopped, true);
+	kit->nodes[outsider].busy_group = 0;
+	return leader;
+}
+
+static void a_node_that_keeps_all_data_waits_for_a_lost_group(void **state)
+{
+	NdNodeId stopped;
+	NdNodeId leader = lose_group_of_learner(&stopped);
+	uint32_t parts;
+
+	(void) state;
+	WAIT_FOR(node_waits_for_lost_group(node_of(4)));
+	assert_false(view_of(4, 2)->rows_blocking);
+	WAIT_FOR(view_of(leader, 2)->rows_blocking);
+	node_set_keep_all_data(node_of(4), false);
+	WAIT_FOR(view_of(4, 2)->rows_blocking);
+	node_set_keep_all_data(node_of(4), true);
+	start_node(stopped);
+	WAIT_FOR(kit_outcomes(kit, 4, leader, counter, VERDICT_COMMIT, &parts) == 1);
+	WAIT_FOR(!node_waits_for_lost_group(node_of(4)));
+}
+
+static void a_node_without_a_majority_detaches_no_group(void **state)
+{
+	NdNodeId stopped;
+	NdNodeId leader = lose_group_of_learner(&stopped);
+
+	(void) state;
+	WAIT_FOR(view_of(leader, 2)->rows_blocking);
+	kit_stop(kit, 6 - leader - stopped, true);
+	WAIT_FOR(node_waits_for_lost_group(node_of(leader)));
+	assert_false(view_of(leader, 2)->rows_blocking);
+}
+
 static void cut_off(NdNodeId id, bool cut)
 {
 	for (NdNodeId other = 1; other <= KIT_NODES; other++)
@@ -958,6 +1015,8 @@ int main(void)
 		TEST(each_part_of_a_transaction_is_decided_alone),
 		TEST(a_group_without_a_majority_can_be_detached),
 		TEST(a_schema_change_waits_for_a_detached_group),
+		TEST(a_node_that_keeps_all_data_waits_for_a_lost_group),
+		TEST(a_node_without_a_majority_detaches_no_group),
 		TEST(a_leader_with_an_old_placement_takes_no_step),
 		TEST(a_split_keeps_both_groups_on_their_nodes_until_it_is_applied),
 		TEST(a_split_ends_when_its_node_vanishes),

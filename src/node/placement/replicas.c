@@ -15,6 +15,8 @@
  * 5. One group at a time is loaded, but a group without a source does not hold up the others.
  * 6. A schema change waits even for a detached group. That group's earlier entries were written for
  *    the old schema, so applying them later could fail, and its rows may be the last ones.
+ * 7. A node with keep_all_data, or without a majority, detaches no ready group and waits instead.
+ *    Backups, change streams and the recovery of a lost cluster need all its groups in step.
  */
 #include <string.h>
 
@@ -498,23 +500,68 @@ static bool awaits_snapshot(const NodeGroup *g)
 	return g->arrival != NULL || local_of(g)->needed_index > g->commit;
 }
 
+/* A replica without a vote never campaigns, so it remembers a leader that has lost its majority. */
+static bool has_working_leader(const NodeGroup *g)
+{
+	const Node *n = g->node;
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint32_t voters = 0;
+	uint32_t connected = 0;
+
+	for (uint32_t i = 0; i < c->n; i++)
+	{
+		if (c->members[i].role != RAFT_VOTER)
+			continue;
+		if (c->members[i].node == n->config.self)
+			return g->leader != 0;
+		voters++;
+		connected += node__connected(n, c->members[i].node);
+	}
+	return g->leader != 0 && (2 * connected > voters || g->commit > local_of(g)->reviewed_commit);
+}
+
+/* Invariant 7. The survivor of another group's recovery needs that group's old log delivered. */
+static bool must_keep_rows_in_step(const NodeGroup *g)
+{
+	const Node *n = g->node;
+
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (node__is_recovering(n->groups[i]))
+			return false;
+	return local_of(g)->state == REPLICA_READY &&
+		   (n->attributes.keep_all_data || !node_hears_majority(n));
+}
+
 /* A group without a majority cannot log the OUTCOME of a transaction that it has voted for. */
 static void review_blocking(NodeGroup *g)
 {
 	const Node *n = g->node;
 	LocalReplica *local = local_of(g);
+	bool follows_log = !node__is_remote(g) && !node__rows_are_behind(g);
+	bool is_overdue;
 
-	if (g->leader != 0 && !node__is_remote(g) && !node__rows_are_behind(g))
+	if (follows_log && has_working_leader(g))
 	{
 		local->awaited_tick = 0;
 		if (local->detached && has_caught_up(g))
 			local->detached = false;
 	}
+	local->reviewed_commit = g->commit;
 	if (node__is_recovering(g))
 		local->awaited_tick = 0;
-	local->blocking =
+	is_overdue =
 		local->state != REPLICA_ABSENT && !local->detached && local->awaited_tick != 0 &&
 		n->tick - local->awaited_tick >= BLOCKING_TIMEOUTS * (uint64_t) n->config.election_ticks;
+	local->holds_node = is_overdue && follows_log && must_keep_rows_in_step(g);
+	local->blocking = is_overdue && !local->holds_node;
+}
+
+bool node_waits_for_lost_group(const Node *n)
+{
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (local_of(n->groups[i])->holds_node)
+			return true;
+	return false;
 }
 
 /* Whether node__needs_detached() holds back the next entry of group 1 because of this group. */

@@ -61,6 +61,8 @@ static inline bool node_has_last_replica(const NodeGroupReplicas *group, NdNodeI
 
 /* Whether some data node lacks a group or may come to lack one. True before any rows are dropped. */
 bool node_is_partial(const Node *n);
+/* Whether a group has long had no leader and holds up the others, but must not be detached. */
+bool node_waits_for_lost_group(const Node *n);
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out);
 /*
  * Report the durable state of this node's rows: between node_create() and the first node_work(), and

@@ -84,9 +84,11 @@ typedef struct LocalReplica
 	bool has_barrier;
 	uint64_t barrier;	   /* the decision that all local groups must pass for in_step */
 	uint64_t awaited_tick; /* since when another group's OUTCOME waits for this group; 0: none */
-	bool blocking;		   /* see NodeGroupReplicas.rows_blocking */
-	bool detached;		   /* other groups do not wait for it */
-	bool was_remote;	   /* node__is_remote() at the last review */
+	uint64_t reviewed_commit;
+	bool blocking;	 /* see NodeGroupReplicas.rows_blocking */
+	bool holds_node; /* see node_waits_for_lost_group() */
+	bool detached;	 /* other groups do not wait for it */
+	bool was_remote; /* node__is_remote() at the last review */
 	NdNodeId reported_leader;
 } LocalReplica;
 

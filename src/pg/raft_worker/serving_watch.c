@@ -94,8 +94,8 @@ static bool is_not_applying(void)
 {
 	static uint64 cannot_apply_since_ms = 0;
 	static uint64 no_applier_since_ms = 0;
-	bool cannot_apply =
-		voided_shared->stands_at[0] != '\0' || log_holds_node_back() || is_alone_without_space();
+	bool cannot_apply = voided_shared->stands_at[0] != '\0' || log_holds_node_back() ||
+						is_alone_without_space() || node_waits_for_lost_group(rw.node);
 	bool no_applier =
 		pg_atomic_read_u32(&nodedb_health->no_worker) &&
 		pg_atomic_read_u64(&nodedb_shared->turn) < pg_atomic_read_u64(&nodedb_shared->tickets_end);
