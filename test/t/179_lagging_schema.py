@@ -66,6 +66,17 @@ SINGLE_CASES = [
     (TABLE + "SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_create(7);"
      + ROUTINE % change, ROUTINE % "", "BEGIN", "SELECT f()", "40001")
     for change in ("TRUNCATE t;", "DROP TABLE t;", "PERFORM lo_unlink(7);", "NOTIFY job;")]
+INLINED = "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN %s;"
+SINGLE_CASES += [
+    ("SELECT lo_create(8);" + INLINED % "lo_unlink(8)", INLINED % "0", "BEGIN", "SELECT f()",
+     "40001"),
+    ("CREATE SEQUENCE s;" + ROUTINE % "PERFORM setval($$s$$, 7);", ROUTINE % "",
+     "BEGIN", "SELECT f()", "40001"),
+    (TABLE + ROUTINE % "BEGIN DELETE FROM t; EXCEPTION WHEN OTHERS THEN END; TRUNCATE t;",
+     ROUTINE % "", "SET nodedb.statement_retries = 0", "SELECT f()", "40001"),
+    (TABLE + "CREATE TABLE pair (a int, b int)",
+     "DROP TABLE pair; CREATE TABLE pair (b int, a int)",
+     "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
 
 
 def expect(session, statement, expected):

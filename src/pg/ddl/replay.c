@@ -360,7 +360,7 @@ reach_of(Node *stmt)
 			break;
 		case T_DropStmt:
 			type = ((DropStmt *) stmt)->removeType;
-			break;
+			return type == OBJECT_INDEX || type == OBJECT_SEQUENCE ? SCHEMA_REACHES_RELATIONS : SCHEMA_REACHES_ALL;	/* the others have row types */
 		case T_GrantStmt:
 			type = ((GrantStmt *) stmt)->objtype;
 			break;

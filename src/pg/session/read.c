@@ -380,6 +380,12 @@ read_raise_old_snapshot(void)
 }
 
 bool
+read_is_in_command(void)
+{
+	return utility_depth > 0;
+}
+
+bool
 read_may_let_go(QueryDesc *query)
 {
 	return utility_depth == 0 && read_again_possible(query);

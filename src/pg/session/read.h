@@ -32,6 +32,8 @@ extern void read_know_schema(void);
 extern bool read_schema_catch_up(void);
 /* Before any replicated change: fails if the calling function may be outdated. */
 extern void read_schema_before_change(void);
+/* Repeats that error, in case the function has caught it. */
+extern void read_schema_before_commit(void);
 /* As read_know_schema(), for the rows of one data group. */
 extern void read_know(NdGroupId group);
 /* The same for all data groups that this node holds. */

@@ -21,6 +21,8 @@ extern void read_function_before_planning(Query *query);
 
 /* Whether this process can have to wait before it reads. */
 extern bool read_is_concerned(void);
+/* Whether a utility statement is running. */
+extern bool read_is_in_command(void);
 /* Whether the transaction has one snapshot for all statements, and that is not final yet. */
 extern bool read_is_unsettled(void);
 /* Wait, and make that snapshot final. */

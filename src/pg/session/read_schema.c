@@ -13,7 +13,8 @@
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on.
- * 3. At other times, nothing waits or fails here.
+ * 3. A function may catch that error, so its transaction then fails again at COMMIT.
+ * 4. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
 #include "read_internal.h"
@@ -31,6 +32,8 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
+#include "storage/proc.h"
+#include "tcop/pquery.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
@@ -39,6 +42,7 @@ static TimestampTz waited_message = 0;
 static TimestampTz accepted_at = 0;
 static const List *watched_relations = NIL;
 static bool is_outdated = false;
+static LocalTransactionId failed_lxid = InvalidLocalTransactionId;
 
 static void relation_changed(Datum arg, Oid relid)
 {
@@ -117,13 +121,15 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 	static bool is_registered = false;
 	volatile bool is_done = false;
 	int visible_count = count_visible(plan->relationOids);
+	TimestampTz current_at = Max(accepted_at, GetCurrentStatementStartTimestamp());
+	/* A function or a command around the query can be older than an earlier wait of the message. */
+	bool has_caller = user_code_may_be_running() || read_is_in_command();
 
 	if (!is_registered)
 		relcache_callbacks_add(relation_changed);
 	is_registered = true;
 	/* The callback has missed the changes that arrived during planning. */
-	is_outdated = schema_version_replayed_since(
-		Max(accepted_at, GetCurrentStatementStartTimestamp()), SCHEMA_REACHES_RELATIONS);
+	is_outdated = schema_version_replayed_since(current_at, SCHEMA_REACHES_RELATIONS);
 	watched_relations = plan->relationOids;
 	PG_TRY();
 	{
@@ -134,7 +140,8 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 		watched_relations = NIL;
 	}
 	PG_END_TRY();
-	if (!is_done || was_replayed(SCHEMA_REACHES_ALL))
+	if (!is_done || (has_caller ? was_replayed(SCHEMA_REACHES_ALL)
+								: schema_version_replayed_since(current_at, SCHEMA_REACHES_ALL)))
 		return false;
 	/* Autovacuum invalidates relations too. */
 	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
@@ -143,6 +150,8 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 
 pg_noreturn static void raise_outdated(void)
 {
+	if (user_code_may_be_running())
+		failed_lxid = pg_lxid(MyProc);
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 					errmsg("could not serialize access because the schema has changed"),
 					errdetail("This node was behind the others when it planned the statement."),
@@ -166,10 +175,22 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 	return false;
 }
 
-/* A client's own command is analyzed only after it has caught up. */
+/* A query can contain an inlined function. A client's command is analyzed after it has caught up. */
+static bool may_run_function(void)
+{
+	return user_code_may_be_running() ||
+		   (ActivePortal != NULL && ActivePortal->commandTag == CMDTAG_SELECT);
+}
+
+void read_schema_before_commit(void)
+{
+	if (unlikely(failed_lxid == pg_lxid(MyProc)))
+		raise_outdated();
+}
+
 void read_schema_before_change(void)
 {
-	if (likely(!must_wait()) || !nodedb_replicate_ddl || !user_code_may_be_running() ||
+	if (likely(!must_wait()) || !nodedb_replicate_ddl || !may_run_function() ||
 		rights_are_nodedbs())
 		return;
 	if (!await_changes(false) || was_replayed(SCHEMA_REACHES_ALL))

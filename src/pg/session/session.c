@@ -486,6 +486,7 @@ session_at_xact(XactEvent event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
 			session_check_doomed();
+			read_schema_before_commit();
 			serial_note_worker_reads();
 			if (writeset_has_ops())
 				damage_check_commit();
