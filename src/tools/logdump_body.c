@@ -76,7 +76,7 @@ static void print_tuple(NdReader *r)
 			printf("null");
 		else if (form == 1)
 			printf("(unchanged)");
-		else if (form >= 2 && form <= 4)
+		else if (form >= 2 && form <= 5)
 		{
 			uint64_t	len = nd_read_varint(r);
 			const uint8_t *data = len <= nd_reader_left(r) ? nd_read_bytes(r, (size_t) len) : NULL;

@@ -310,7 +310,7 @@ def a_node_that_joins_has_them_too(c):
 @test
 def logdump_shows_the_parts_and_the_outcome(c):
 	with Cluster(nodes=1, init_options="data_groups => 2") as other:
-		make(other, "CREATE TABLE one (v text); CREATE TABLE two (v text)", "SELECT nodedb.place_table('two', 2)",
+		make(other, "CREATE TABLE one (v text, r regclass DEFAULT 'pg_class'); CREATE TABLE two (v text)", "SELECT nodedb.place_table('two', 2)",
 			 "INSERT INTO one VALUES ('first part'); INSERT INTO two VALUES ('second part')")
 		text = subprocess.check_output([BIN + "/nodedb_logdump", "--rows", other.servers[1].data + "/nodedb"], text=True)
 	for wanted in (" MARKER ", " OUTCOME ", ", commit\n", "'first part'", "'second part'", "sequencer record"):
