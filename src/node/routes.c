@@ -284,6 +284,7 @@ static void take_message(void *ctx, NdNodeId from, const uint8_t *data, size_t l
 
 static bool lacks_majority(const NodeGroup *g)
 {
+	const GroupPlacement *placed = node__placement(g);
 	NodeGroupReplicas all;
 	uint32_t ready = 0;
 	uint32_t reachable = 0;
@@ -291,6 +292,11 @@ static bool lacks_majority(const NodeGroup *g)
 	node_group_replicas(g->node, g->id, &all);
 	for (uint32_t i = 0; i < all.count; i++)
 	{
+		const PlacedReplica *replica =
+			placed != NULL ? placement_find(placed, all.replicas[i].node) : NULL;
+
+		if (replica != NULL && !replica->votes)
+			continue;
 		/* A node that has been away since this one started has reported no state. */
 		if (all.replicas[i].connected && all.replicas[i].state != REPLICA_READY)
 			continue;
@@ -300,15 +306,22 @@ static bool lacks_majority(const NodeGroup *g)
 	return ready > 0 && reachable * 2 <= ready;
 }
 
+bool node__reaches_leader(const NodeGroup *g)
+{
+	NdNodeId leader = node__route_leader(g);
+
+	return leader == g->node->config.self || (node__connected(g->node, leader) &&
+											  (node__is_routed(g) || node__has_working_leader(g)));
+}
+
 /* Group 1 is on every node, so statements wait for it as they do without a replication factor. */
 static void check_available(NodeGroup *g)
 {
 	Node *n = g->node;
 	GroupRoute *route = node__route(g);
-	NdNodeId leader = node__route_leader(g);
 	bool was_unavailable = route->unavailable;
 
-	if (g->id == 1 || !node_is_partial(n) || leader == n->config.self || node__connected(n, leader))
+	if (g->id == 1 || !node_is_partial(n) || node__reaches_leader(g))
 		route->leaderless_ticks = 0;
 	else if (route->leaderless_ticks < UINT32_MAX)
 		route->leaderless_ticks++;

@@ -9,6 +9,7 @@
 #include "../../src/node/operate.h"
 #include "../../src/node/placement/replica_goal.h"
 #include "../../src/node/placement/split.h"
+#include "../../src/node/recovery/recovery.h"
 #include "node_kit.h"
 
 #define GROUPS 8
@@ -858,6 +859,20 @@ static void a_node_without_a_majority_detaches_no_group(void **state)
 	assert_false(view_of(leader, 2)->rows_blocking);
 }
 
+static void a_former_leader_does_not_prevent_a_recovery(void **state)
+{
+	NdNodeId stopped;
+	NdNodeId leader = lose_group_of_learner(&stopped);
+	NodeRecovery recovery = {.group = 2, .requested_at = 1};
+	NdStatus status = ND_BUSY;
+
+	(void) state;
+	WAIT_FOR(view_of(leader, 2)->rows_blocking);
+	WAIT_FOR((status = node_recover_group(node_of(4), &recovery)) != ND_BUSY ||
+			 recovery.stage == RECOVERY_RECORDED);
+	assert_int_not_equal(status, ND_INVALID);
+}
+
 static void cut_off(NdNodeId id, bool cut)
 {
 	for (NdNodeId other = 1; other <= KIT_NODES; other++)
@@ -1017,6 +1032,7 @@ int main(void)
 		TEST(a_schema_change_waits_for_a_detached_group),
 		TEST(a_node_that_keeps_all_data_waits_for_a_lost_group),
 		TEST(a_node_without_a_majority_detaches_no_group),
+		TEST(a_former_leader_does_not_prevent_a_recovery),
 		TEST(a_leader_with_an_old_placement_takes_no_step),
 		TEST(a_split_keeps_both_groups_on_their_nodes_until_it_is_applied),
 		TEST(a_split_ends_when_its_node_vanishes),

@@ -501,7 +501,7 @@ static bool awaits_snapshot(const NodeGroup *g)
 }
 
 /* A replica without a vote never campaigns, so it remembers a leader that has lost its majority. */
-static bool has_working_leader(const NodeGroup *g)
+bool node__has_working_leader(const NodeGroup *g)
 {
 	const Node *n = g->node;
 	const RaftConfiguration *c = raft_configuration(g->raft);
@@ -540,7 +540,7 @@ static void review_blocking(NodeGroup *g)
 	bool follows_log = !node__is_remote(g) && !node__rows_are_behind(g);
 	bool is_overdue;
 
-	if (follows_log && has_working_leader(g))
+	if (follows_log && node__has_working_leader(g))
 	{
 		local->awaited_tick = 0;
 		if (local->detached && has_caught_up(g))

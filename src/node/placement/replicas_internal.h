@@ -92,6 +92,9 @@ typedef struct LocalReplica
 	NdNodeId reported_leader;
 } LocalReplica;
 
+/* For a group whose log this node follows. */
+bool node__has_working_leader(const NodeGroup *g);
+
 typedef struct NodeReplicas
 {
 	Placement *placement; /* as delivered; NULL before the first record */

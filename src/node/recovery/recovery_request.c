@@ -36,13 +36,6 @@ void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete)
 
 /* ---- this node's state ---- */
 
-static bool has_leader(const NodeGroup *g)
-{
-	NdNodeId leader = node__route_leader(g);
-
-	return leader == g->node->config.self || node__connected(g->node, leader);
-}
-
 /* A leader notices only after an election timeout that it has lost its majority. */
 static bool leads_majority(const NodeGroup *g)
 {
@@ -79,7 +72,7 @@ static SurvivorState describe_survivor(const NodeGroup *g)
 	const Node *n = g->node;
 	SurvivorState state = {.node = n->config.self,
 						   .has_rows = has_usable_rows(g),
-						   .has_leader = has_leader(g),
+						   .has_leader = node__reaches_leader(g),
 						   .leads_majority = leads_majority(g),
 						   .is_recovering = node__is_recovering(g),
 						   .last_index = store_last_index(n->store, g->id)};
@@ -364,7 +357,7 @@ static NdStatus await_survivor(const NodeGroup *g, NodeRecovery *recovery)
 
 	recovery->survivor = node__recovery(g)->survivor;
 	state = find_answer(g->node->replicas->recoveries, recovery->survivor);
-	if (state == NULL || state->known_commit <= recovery->start_index || !has_leader(g))
+	if (state == NULL || state->known_commit <= recovery->start_index || !node__reaches_leader(g))
 		return ND_BUSY;
 	return copy_result(node__recovery(g), recovery);
 }

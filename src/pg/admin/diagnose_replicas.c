@@ -140,7 +140,8 @@ bool diagnose_unavailable_groups(Diagnosis *t)
 		psprintf("running, but NO MAJORITY IN GROUP%s %s%s", count > 1 ? "S" : "", groups.data,
 				 count > GROUPS_NAMED ? psprintf(" and %u more", count - GROUPS_NAMED) : "");
 	t->clients = "Schema changes, and statements that need a table of such a group, fail with "
-				 "SQLSTATE 57P03. Other statements are not affected.";
+				 "SQLSTATE 57P03. Other statements are not affected, except on a node that is not "
+				 "ready because it waits for such a group.";
 	t->remedy =
 		psprintf("Start the nodes that hold the group%s, or repair the network to them. "
 				 "nodedb.replicas lists the nodes of each group. If they are lost for good, "

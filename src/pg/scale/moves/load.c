@@ -38,6 +38,7 @@
 
 #include <sys/statvfs.h>
 
+#define BLOCKING_CHECK_MS 1000
 #define POLL_MS 200
 #define PACING_POLL_MS 20
 #define RESERVED_BYTES ((uint64) 256 << 20) /* of each disk, or 5 % if that is less */
@@ -90,6 +91,25 @@ static bool is_awaited(Oid relid)
 	return false;
 }
 
+/* A load may wait for group 1, which such a group holds up until the mover has dealt with it. */
+static void yield_to_blocking_group(NdGroupId own)
+{
+	static TimestampTz checked_at = 0;
+	TimestampTz now = GetCurrentTimestamp();
+	NodeGroupReplicas replicas;
+
+	if (!TimestampDifferenceExceeds(checked_at, now, BLOCKING_CHECK_MS))
+		return;
+	checked_at = now;
+	for (NdGroupId group = 2; group < pg_atomic_read_u32(&nodedb_shared->n_groups); group++)
+	{
+		replicas_get(group, &replicas);
+		if (group != own && replicas.rows_blocking)
+			ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+							errmsg("data group %u holds up this node's other groups", group)));
+	}
+}
+
 void moves__check_attempt(NdGroupId group)
 {
 	NodeGroupReplicas replicas;
@@ -100,6 +120,7 @@ void moves__check_attempt(NdGroupId group)
 	if (!replicas.rows_wanted || replicas.rows_stale)
 		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 						errmsg("the replica is no longer wanted, or its log has a gap")));
+	yield_to_blocking_group(group);
 	if (OidIsValid(held_rows_loading) && is_awaited(held_rows_loading))
 		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 						errmsg("another transaction needs to lock table \"%s\"",
