@@ -11,6 +11,7 @@
 #include "state/member/listen_address.h"
 #include "state/member/witness.h"
 
+#include "operate/adoption/adoption.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "internal.h"
@@ -163,6 +164,8 @@ static NodedbCommand *begin_adoption(bool is_part)
 	examine_backup(&applied);
 	listen_address_check_restored();
 	point = is_part ? find_restore_point(&applied) : NULL;
+	if (!is_part && applied.data_groups > 1)
+		abandon_advance_sequences();
 	c = command_begin();
 	refuse_member();
 	c->data_groups = applied.data_groups;

@@ -30,8 +30,15 @@ extern void sequence_was_used_alone(Oid sequence);
  * lock that conflicts with nextval(). This changes no replicated table, and works on a node that has left its cluster.
  */
 extern void sequence_make_local(Oid sequence);
-/* For databases_run() on a node that has abandoned its cluster (stored.c). Adds the sequences that it moves to an int. */
-extern void sequence_pass_stored_values(void *moved_count);
+
+typedef struct StoredValuesResult
+{
+	int			moved_count;	/* sequences */
+	int			unchecked_count;	/* tables */
+} StoredValuesResult;
+
+/* For databases_run() on a server that is to replace its cluster (stored.c). Adds to a StoredValuesResult. */
+extern void sequence_pass_stored_values(void *result);
 
 /* For housekeeping.c, whose process takes the leases: once, and again and again. */
 typedef struct SequenceWork

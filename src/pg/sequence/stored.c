@@ -1,5 +1,5 @@
 /*
- * stored.c: moves sequences past the values in their columns, on the last node of a lost cluster.
+ * stored.c: moves sequences past the values in their columns, on a server that replaces its cluster.
  *
  * A lease commits in group 1, and a commit in another group does not depend on it. So a node whose
  * group 1 was behind can have rows without the leases of their values.
@@ -8,24 +8,29 @@
  * 1. Only values that consecutive leases could have reached count, so a distant one that a user has
  *    chosen, such as the type's maximum, does not exhaust the sequence.
  * 2. No user code runs. The changes affect only this node, and can be repeated.
+ * 3. A table that is locked or unreadable only causes a warning, so it cannot prevent a recovery.
  */
 #include "sequence_internal.h"
 
 #include "internal.h"
 #include "placement.h"
-#include "state/member/damage.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
+#include "util/subtransaction.h"
 
 #include "access/table.h"
 #include "access/tableam.h"
 #include "catalog/dependency.h"
+#include "catalog/partition.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_sequence.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/numeric.h"
 #include "utils/snapmgr.h"
 
 #define LEASES_MAX 4096
@@ -34,6 +39,7 @@
 typedef struct Survey
 {
 	const SequenceInfo *info;
+	StoredValuesResult *result;
 	int128 next;
 	int128 lease_width;
 	bool is_used[LEASES_MAX];
@@ -58,35 +64,87 @@ static void note_value(Survey *survey, int64 value)
 	survey->is_used[lease] = true;
 }
 
-static void scan_column(Survey *survey, Oid relid, AttrNumber column)
+/* Fractions are rounded. Returns false if the number is not finite, or too large for a sequence. */
+static bool read_numeric(Datum datum, int64 *value)
 {
-	Oid type = getBaseType(get_atttype(relid, column));
+	Datum low = NumericGetDatum(int64_to_numeric(PG_INT64_MIN));
+	Datum high = NumericGetDatum(int64_to_numeric(PG_INT64_MAX));
+
+	if (!DatumGetBool(DirectFunctionCall2(numeric_ge, datum, low)) ||
+		!DatumGetBool(DirectFunctionCall2(numeric_le, datum, high)))
+		return false;
+	*value = DatumGetInt64(DirectFunctionCall1(numeric_int8, datum));
+	return true;
+}
+
+static bool read_value(Datum datum, Oid type, int64 *value)
+{
+	if (type == NUMERICOID)
+		return read_numeric(datum, value);
+	*value = type == INT8OID   ? DatumGetInt64(datum)
+			 : type == INT4OID ? DatumGetInt32(datum)
+							   : DatumGetInt16(datum);
+	return true;
+}
+
+typedef struct ColumnScan
+{
+	Survey *survey;
+	Oid relid;
+	AttrNumber column;
+} ColumnScan;
+
+static void scan_column(void *arg)
+{
+	const ColumnScan *job = arg;
+	Oid type = getBaseType(get_atttype(job->relid, job->column));
+	MemoryContext caller = CurrentMemoryContext;
+	MemoryContext row_memory;
 	Relation rel;
 	TupleTableSlot *row;
 	TableScanDesc scan;
 
-	if (type != INT2OID && type != INT4OID && type != INT8OID)
+	if (type != INT2OID && type != INT4OID && type != INT8OID && type != NUMERICOID)
 		return;
-	rel = table_open(relid, AccessShareLock);
+	if (!ConditionalLockRelationOid(job->relid, AccessShareLock))
+		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+						errmsg("table \"%s\" is locked", get_rel_name(job->relid))));
+	row_memory = AllocSetContextCreate(caller, "nodedb stored value", ALLOCSET_DEFAULT_SIZES);
+	rel = table_open(job->relid, NoLock);
 	row = table_slot_create(rel, NULL);
 	scan = table_beginscan(rel, GetActiveSnapshot(), 0, NULL);
 	while (table_scan_getnextslot(scan, ForwardScanDirection, row))
 	{
 		bool is_null;
-		Datum value = slot_getattr(row, column, &is_null);
+		Datum datum = slot_getattr(row, job->column, &is_null);
+		int64 value;
 
 		CHECK_FOR_INTERRUPTS();
-		if (!is_null)
-			note_value(survey, type == INT8OID	 ? DatumGetInt64(value)
-							   : type == INT4OID ? DatumGetInt32(value)
-												 : DatumGetInt16(value));
+		MemoryContextSwitchTo(row_memory);
+		if (!is_null && read_value(datum, type, &value))
+			note_value(job->survey, value);
+		MemoryContextSwitchTo(caller);
+		MemoryContextReset(row_memory);
 	}
 	table_endscan(scan);
 	ExecDropSingleTupleTableSlot(row);
 	table_close(rel, AccessShareLock);
+	MemoryContextDelete(row_memory);
 }
 
-/* A damaged table may have unreadable pages. */
+/* Invariant 3. */
+static bool note_failure(void *arg, const ErrorData *error)
+{
+	const Survey *survey = ((ColumnScan *) arg)->survey;
+
+	if (ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_OPERATOR_INTERVENTION)
+		return false;
+	survey->result->unchecked_count++;
+	ereport(WARNING, (errmsg("nodedb: could not check sequence \"%s.%s\" against its column: %s",
+							 survey->info->schema, survey->info->name, error->message)));
+	return true;
+}
+
 static void scan_partitions(Survey *survey, Oid root, AttrNumber column)
 {
 	const char *name = get_attname(root, column, false);
@@ -95,11 +153,26 @@ static void scan_partitions(Survey *survey, Oid root, AttrNumber column)
 	foreach (cell, find_all_inheritors(root, NoLock, NULL))
 	{
 		Oid relid = lfirst_oid(cell);
+		ColumnScan job = {survey, relid, get_attnum(relid, name)};
 
-		if (get_rel_relkind(relid) == RELKIND_RELATION && nodedb_relid_is_distributed(relid) &&
-			placement_group(relid) != PLACEMENT_DEFAULT && !damage_is_listed(relid))
-			scan_column(survey, relid, get_attnum(relid, name));
+		if (get_rel_relkind(relid) != RELKIND_RELATION || !nodedb_relid_is_distributed(relid) ||
+			placement_group(relid) == PLACEMENT_DEFAULT)
+			continue;
+		(void) subtransaction_try(scan_column, note_failure, &job);
 	}
+}
+
+/* A partition normally has the default of its parent, whose scan includes it. */
+static bool parent_has_default(const ObjectAddress *column)
+{
+	Oid parent;
+
+	if (!get_rel_relispartition(column->objectId))
+		return false;
+	parent = get_partition_parent(column->objectId, true);
+	return OidIsValid(GetAttrDefaultOid(
+		parent, get_attnum(parent, get_attname(column->objectId, (AttrNumber) column->objectSubId,
+											   false))));
 }
 
 /* Scan the column that owns the sequence, and those whose default calls it. */
@@ -123,7 +196,7 @@ static void scan_users(Survey *survey)
 		if (user->classid != AttrDefaultRelationId)
 			continue;
 		column = GetAttrDefaultColumnAddress(user->objid);
-		if (!get_rel_relispartition(column.objectId) &&
+		if (!parent_has_default(&column) &&
 			(column.objectId != owner || column.objectSubId != owner_column))
 			scan_partitions(survey, column.objectId, (AttrNumber) column.objectSubId);
 	}
@@ -145,7 +218,7 @@ static void move_sequence(const SequenceInfo *info, int64 value)
 						 quote_qualified_identifier(info->schema, info->name), value)));
 }
 
-static bool pass_values(const SequenceInfo *info, Survey *survey)
+static void pass_values(const SequenceInfo *info, Survey *survey, StoredValuesResult *result)
 {
 	SequencePosition position;
 	int used_count = 0;
@@ -154,6 +227,7 @@ static bool pass_values(const SequenceInfo *info, Survey *survey)
 		row_local_position(info, &position.last, &position.called);
 	memset(survey, 0, sizeof(Survey));
 	survey->info = info;
+	survey->result = result;
 	survey->next = (int128) position.last + (position.called ? info->increment : 0);
 	survey->lease_width =
 		row_lease_size(info, survey->next, (uint64) nodedb_sequence_block * BLOCK_GROWTH) *
@@ -163,10 +237,10 @@ static bool pass_values(const SequenceInfo *info, Survey *survey)
 		used_count++;
 	if (used_count > 0)
 		move_sequence(info, survey->last[used_count - 1]);
-	return used_count > 0;
+	result->moved_count += used_count > 0;
 }
 
-void sequence_pass_stored_values(void *moved_count)
+void sequence_pass_stored_values(void *result)
 {
 	Survey *survey = palloc(sizeof(Survey));
 	SysScanDesc scan;
@@ -181,7 +255,7 @@ void sequence_pass_stored_values(void *moved_count)
 		const SequenceInfo *info = info_get(((Form_pg_sequence) GETSTRUCT(tuple))->seqrelid);
 
 		if (info != NULL && info->replicated && !info->cycle)
-			*(int *) moved_count += pass_values(info, survey);
+			pass_values(info, survey, result);
 	}
 	catalog_scan_end(scan);
 	ForceSyncCommit();

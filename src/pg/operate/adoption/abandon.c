@@ -145,16 +145,21 @@ static bool await_applier(void)
 	}
 }
 
-static void advance_sequences(void)
+void abandon_advance_sequences(void)
 {
-	int count = 0;
+	StoredValuesResult result = {0};
 
-	databases_run_in_each(sequence_pass_stored_values, &count, sizeof(count));
-	if (count > 0)
-		ereport(NOTICE,
-				(errmsg_plural("advanced %d sequence past the values that rows use",
-							   "advanced %d sequences past the values that rows use", count, count),
-				 errdetail("The server log names each sequence.")));
+	databases_run_in_each(sequence_pass_stored_values, &result, sizeof(result));
+	if (result.moved_count > 0)
+		ereport(NOTICE, (errmsg("advanced %d of the sequences past the values that rows use",
+								result.moved_count),
+						 errdetail("The server log names them.")));
+	if (result.unchecked_count > 0)
+		ereport(WARNING,
+				(errmsg("sequences may repeat values in %d of the tables, which could not be read",
+						result.unchecked_count),
+				 errdetail("The server log names the sequences."),
+				 errhint("Advance them with setval() if necessary.")));
 }
 
 void abandon_apply_log(bool force)
@@ -169,7 +174,6 @@ void abandon_apply_log(bool force)
 				 errdetail("They follow transactions that have not arrived completely."),
 				 force ? 0 : errhint("To give those entries up, use force => true.")));
 	await_wal_flush();
-	advance_sequences();
 }
 
 Datum nodedb_abandon_cluster(PG_FUNCTION_ARGS)

@@ -491,7 +491,12 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 						  errhint("If it has none, reset synchronous_standby_names.")));
 	if (!may_leave() && adoption_member_state() == MEMBER_RUNNING &&
 		adoption_phase() != ADOPTION_LEAVING)
+	{
 		abandon_apply_log(true);
+		abandon_advance_sequences();
+	}
+	else if (membership_is_restored() && adoption_phase() != ADOPTION_LEAVING)
+		abandon_advance_sequences();
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();
