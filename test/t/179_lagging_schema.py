@@ -67,6 +67,7 @@ SINGLE_CASES = [
      + ROUTINE % change, ROUTINE % "", "BEGIN", "SELECT f()", "40001")
     for change in ("TRUNCATE t;", "DROP TABLE t;", "PERFORM lo_unlink(7);", "NOTIFY job;")]
 INLINED = "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN %s;"
+PROCEDURE = "CREATE OR REPLACE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN %s END';"
 SINGLE_CASES += [
     ("SELECT lo_create(8);" + INLINED % "lo_unlink(8)", INLINED % "0", "BEGIN", "SELECT f()",
      "40001"),
@@ -74,6 +75,10 @@ SINGLE_CASES += [
      "BEGIN", "SELECT f()", "40001"),
     (TABLE + ROUTINE % "BEGIN DELETE FROM t; EXCEPTION WHEN OTHERS THEN END; TRUNCATE t;",
      ROUTINE % "", "SET nodedb.statement_retries = 0", "SELECT f()", "40001"),
+    (TABLE + PROCEDURE % "BEGIN DELETE FROM t; EXCEPTION WHEN OTHERS THEN ROLLBACK; END;"
+     " TRUNCATE t;", PROCEDURE % "", "SET nodedb.statement_retries = 0", "CALL p()", "40001"),
+    ("SELECT lo_create(9);" + INLINED % "lo_unlink(9)", INLINED % "0",
+     "BEGIN; CREATE TEMP TABLE results (n int)", "INSERT INTO results VALUES (f())", "40001"),
     (TABLE + "CREATE TABLE pair (a int, b int)",
      "DROP TABLE pair; CREATE TABLE pair (b int, a int)",
      "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
@@ -136,6 +141,8 @@ def each_kind_of_change_is_noticed_by_itself(c):
                 c.execute(1, change)
                 send_and_await_wait(c, session, statement)
             expect(session, statement, expected)
+            session.execute("ROLLBACK")
+            equal(session.value("SELECT 1"), "1", "a later commit")
 
 
 @test

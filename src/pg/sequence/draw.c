@@ -221,6 +221,7 @@ set_value(Oid sequence, int64 value, bool called)
 	check_right(info, ACL_UPDATE);
 	check_writable("setval()");
 	read_schema_before_change();
+	read_schema_before_commit();	/* a rollback does not undo setval() */
 	if (value < info->min || value > info->max)
 		ereport(ERROR,
 				(errcode(ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE),

@@ -1111,6 +1111,7 @@ read_at_xact(XactEvent event)
 	if (event == XACT_EVENT_ABORT && nodedb_shared != NULL && !apply_active)
 	{
 		reader_called = false;
+		read_schema_after_abort();
 		read_end_of_transaction();
 	}
 }

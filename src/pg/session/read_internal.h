@@ -241,6 +241,7 @@ extern bool read_schema_before_query(QueryDesc *query, bool must_read);
 extern void read_schema_before_copy(const CopyStmt *copy);
 /* After a wait for group 1: make the catalog caches show what this node has applied. */
 extern void read_schema_accept(void);
+extern void read_schema_after_abort(void);
 
 /* ---- read_snapshot.c ---- */
 

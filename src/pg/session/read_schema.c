@@ -13,7 +13,7 @@
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on.
- * 3. A function may catch that error, so its transaction then fails again at COMMIT.
+ * 3. A function may catch that error, so nothing commits until the client's transaction has aborted.
  * 4. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
@@ -32,7 +32,6 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
-#include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -42,7 +41,7 @@ static TimestampTz waited_message = 0;
 static TimestampTz accepted_at = 0;
 static const List *watched_relations = NIL;
 static bool is_outdated = false;
-static LocalTransactionId failed_lxid = InvalidLocalTransactionId;
+static bool has_failed_function = false;
 
 static void relation_changed(Datum arg, Oid relid)
 {
@@ -150,8 +149,7 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 
 pg_noreturn static void raise_outdated(void)
 {
-	if (user_code_may_be_running())
-		failed_lxid = pg_lxid(MyProc);
+	has_failed_function |= user_code_may_be_running();
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 					errmsg("could not serialize access because the schema has changed"),
 					errdetail("This node was behind the others when it planned the statement."),
@@ -179,13 +177,19 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 static bool may_run_function(void)
 {
 	return user_code_may_be_running() ||
-		   (ActivePortal != NULL && ActivePortal->commandTag == CMDTAG_SELECT);
+		   (ActivePortal != NULL && command_tag_display_rowcount(ActivePortal->commandTag));
 }
 
 void read_schema_before_commit(void)
 {
-	if (unlikely(failed_lxid == pg_lxid(MyProc)))
+	if (unlikely(has_failed_function))
 		raise_outdated();
+}
+
+/* A procedure continues after its own ROLLBACK. */
+void read_schema_after_abort(void)
+{
+	has_failed_function = has_failed_function && user_code_may_be_running();
 }
 
 void read_schema_before_change(void)
