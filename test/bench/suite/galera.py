@@ -196,7 +196,9 @@ class Galera(System):
 
     def settle(self) -> None:
         for node in NODES:
-            self._query(node, "SELECT 1")
+            # Galera waits at most 30 s for a node to catch up, unless it is told otherwise.
+            self._query(node, "SET GLOBAL wsrep_provider_options ="
+                        " 'repl.causal_read_timeout=PT10M'; SELECT 1")
 
     def sysbench_options(self, node: int, schema: str) -> list[str]:
         return ["--db-driver=mysql", "--mysql-host=127.0.0.1",
