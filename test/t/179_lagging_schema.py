@@ -146,6 +146,19 @@ def each_kind_of_change_is_noticed_by_itself(c):
 
 
 @test
+def a_slow_node_does_not_deny_a_new_function(c):
+    make(c, RESET, TABLE)
+    with c.connect(3) as session:
+        with paused(c, 3, "applier"):
+            c.execute(1, "SET nodedb.schema_wait = '1700ms'; CREATE FUNCTION f() RETURNS int"
+                      " RETURN 1")
+            assert "42883" in fails("57P03", session.execute, "SELECT f()").detail
+        c.wait_ready()
+        equal(session.value("SELECT f() FROM t"), "1")
+        fails("42883", session.execute, "SELECT g()")
+
+
+@test
 def a_node_that_was_cut_off(_):
     with Cluster(nodes=3, netns=True) as c:
         check(c, cut_off(c))

@@ -74,6 +74,11 @@ void schema_lag_turn(bool has_majority, bool not_applying)
 	}
 	is_known = learn_missed_index(!has_majority || schema_version_is_unwatched(), &missed_index);
 	if (has_overdue_question(applied, serving_clock_ms(), not_applying))
-		missed_index = Max(missed_index, node_shown_wanted(rw.node, PLACEMENT_DEFAULT));
+	{
+		uint64 wanted = node_shown_wanted(rw.node, PLACEMENT_DEFAULT);
+
+		schema_version_set_overdue(wanted);
+		missed_index = Max(missed_index, wanted);
+	}
 	schema_version_set_lag(!is_known || applied < missed_index);
 }

@@ -1,10 +1,10 @@
 /*
  * stale_schema.c: reports 57P03 instead of an error that an outdated schema may have caused.
  *
- * PostgreSQL resolves names before any hook could make a statement wait. On a node that is ready,
- * that is harmless, because the COMMIT of a schema change waits for the node. It does not wait for
- * a node that is stuck or cut off, which would then tell a client that a committed table does not
- * exist. The client must try another node instead, as after any other strong read there.
+ * PostgreSQL resolves names before any hook could make a statement wait. Normally that is harmless,
+ * because the COMMIT of a schema change waits for the node. It does not wait for a node that is
+ * stuck, cut off or too slow, which would then tell a client that a committed table does not exist.
+ * The client must try another node instead, as after any other strong read there.
  *
  * Invariants:
  * 1. Only the report of an error changes, and its detail keeps the original message.
@@ -16,6 +16,9 @@
 #include "hooks.h"
 #include "state/member/serving.h"
 #include "state/applier/stuck.h"
+#include "state/commit/schema_version.h"
+
+#include "access/xact.h"
 
 static bool is_watched = false;
 
@@ -44,14 +47,18 @@ static bool may_miss_schema_changes(ServingReason reason)
 static void replace_error(ErrorData *error)
 {
 	ServingReason reason = stuck_now() ? SERVING_NOT_APPLYING : serving_check().reason;
+	const char *predicate = serving_reason_predicate(reason);
 
 	if (!may_miss_schema_changes(reason))
-		return;
+	{
+		if (!schema_version_missed_at(GetCurrentStatementStartTimestamp()))
+			return;
+		predicate = "is behind the other nodes";
+	}
 	error->detail = psprintf("The statement failed with SQLSTATE %s: %s.",
 							 unpack_sql_state(error->sqlerrcode), error->message);
 	error->sqlerrcode = ERRCODE_CANNOT_CONNECT_NOW;
-	error->message = psprintf("this node %s, so its schema may be out of date",
-							  serving_reason_predicate(reason));
+	error->message = psprintf("this node %s, so its schema may be out of date", predicate);
 	error->hint = pstrdup("Wait, use another node, or set nodedb.read_consistency to \"local\" to "
 						  "read an older state.");
 }

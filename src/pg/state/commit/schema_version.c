@@ -23,6 +23,7 @@ typedef struct SharedVersion
 {
 	pg_atomic_uint64 changed;
 	pg_atomic_uint32 covers_startup; /* `changed` includes the changes before the server started */
+	pg_atomic_uint64 overdue;
 
 	/* These are TimestampTz, for comparison with the start of a statement. */
 	pg_atomic_uint64 watched_at;
@@ -48,6 +49,7 @@ void schema_version_shmem_init(void *at, bool found)
 		return;
 	pg_atomic_init_u64(&shared->changed, 0);
 	pg_atomic_init_u32(&shared->covers_startup, 0);
+	pg_atomic_init_u64(&shared->overdue, 0);
 	pg_atomic_init_u64(&shared->watched_at, 0);
 	pg_atomic_init_u64(&shared->lag_start, 0);
 	pg_atomic_init_u64(&shared->lag_end, 0);
@@ -135,6 +137,18 @@ bool schema_version_lagged_at(TimestampTz time)
 	pg_read_barrier();
 	return (uint64) time <= pg_atomic_read_u64(&shared->lag_end) &&
 		   (uint64) time >= pg_atomic_read_u64(&shared->lag_start);
+}
+
+void schema_version_set_overdue(uint64 index)
+{
+	pg_atomic_write_u64(&shared->overdue, index);
+}
+
+bool schema_version_missed_at(TimestampTz time)
+{
+	return schema_version_lagged_at(time) &&
+		   (nodedb_watermark(PLACEMENT_DEFAULT) < pg_atomic_read_u64(&shared->overdue) ||
+			schema_version_replayed_since(time, SCHEMA_REACHES_RELATIONS));
 }
 
 void schema_version_will_replay(SchemaReach reach)

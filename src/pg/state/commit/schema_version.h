@@ -46,6 +46,10 @@ extern void schema_version_set_lag(bool lags);
 extern bool schema_version_is_unwatched(void);
 /* Whether the node may have lacked an acknowledged schema change at this recent time. */
 extern bool schema_version_lagged_at(TimestampTz time);
+/* For the raft worker: the COMMIT of the schema change at this index may not wait for this node. */
+extern void schema_version_set_overdue(uint64 index);
+/* Like schema_version_lagged_at(), but only if such a schema change is known to exist. */
+extern bool schema_version_missed_at(TimestampTz time);
 
 /* How far the effect of a schema change reaches. */
 typedef enum SchemaReach
