@@ -516,6 +516,8 @@ void		node__release_clean(Node *n);
 /* outbox.c */
 NodePeer   *node__peer(const Node *n, NdNodeId node);
 bool		node__connected(const Node *n, NdNodeId node);
+/* Whether most of the group's voters are this node or connected to it. */
+bool		node__reaches_most_voters(const NodeGroup *g);
 /* To one peer, with the next frame. Unknown peers: dropped. */
 void		node__put_item(Node *n, NdNodeId to, void (*put) (NdBuf *buf, const void *item), const void *item);
 void		node__put_raft(Node *n, const RaftMessage *m, bool after);

@@ -34,6 +34,24 @@ bool node__connected(const Node *n, NdNodeId node)
 	return n->transport != NULL && !n->abandonment.has_begun && node__peer(n, node) != NULL && n->transport->ops->connected(n->transport, node);
 }
 
+bool node__reaches_most_voters(const NodeGroup *g)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	uint32_t voters = 0;
+	uint32_t reached = 0;
+
+	for (uint32_t i = 0; i < c->n; i++)
+	{
+		NdNodeId node = c->members[i].node;
+
+		if (c->members[i].role != RAFT_VOTER)
+			continue;
+		voters++;
+		reached += node == g->node->config.self || node__connected(g->node, node);
+	}
+	return reached > voters / 2;
+}
+
 static void send_bytes(Node *n, NodePeer *p, const uint8_t *data, size_t len)
 {
 	if (n->transport != NULL && n->failed == ND_OK && !n->abandonment.has_begun && len > 0)

@@ -503,21 +503,13 @@ static bool awaits_snapshot(const NodeGroup *g)
 /* A replica without a vote never campaigns, so it remembers a leader that has lost its majority. */
 bool node__has_working_leader(const NodeGroup *g)
 {
-	const Node *n = g->node;
 	const RaftConfiguration *c = raft_configuration(g->raft);
-	uint32_t voters = 0;
-	uint32_t connected = 0;
 
 	for (uint32_t i = 0; i < c->n; i++)
-	{
-		if (c->members[i].role != RAFT_VOTER)
-			continue;
-		if (c->members[i].node == n->config.self)
+		if (c->members[i].role == RAFT_VOTER && c->members[i].node == g->node->config.self)
 			return g->leader != 0;
-		voters++;
-		connected += node__connected(n, c->members[i].node);
-	}
-	return g->leader != 0 && (2 * connected > voters || g->commit > local_of(g)->reviewed_commit);
+	return g->leader != 0 &&
+		   (node__reaches_most_voters(g) || g->commit > local_of(g)->reviewed_commit);
 }
 
 /* Invariant 7. The survivor of another group's recovery needs that group's old log delivered. */

@@ -84,6 +84,7 @@ typedef struct LocalReplica
 	bool has_barrier;
 	uint64_t barrier;	   /* the decision that all local groups must pass for in_step */
 	uint64_t awaited_tick; /* since when another group's OUTCOME waits for this group; 0: none */
+	/* The commit index at the last review. A higher one proves that the leader has a majority. */
 	uint64_t reviewed_commit;
 	bool blocking;	 /* see NodeGroupReplicas.rows_blocking */
 	bool holds_node; /* see node_waits_for_lost_group() */

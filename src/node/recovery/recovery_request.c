@@ -36,25 +36,6 @@ void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete)
 
 /* ---- this node's state ---- */
 
-/* A leader notices only after an election timeout that it has lost its majority. */
-static bool leads_majority(const NodeGroup *g)
-{
-	const RaftConfiguration *c = raft_configuration(g->raft);
-	uint32_t voters = 0;
-	uint32_t connected = 0;
-
-	for (uint32_t i = 0; g->leads && i < c->n; i++)
-	{
-		NdNodeId node = c->members[i].node;
-
-		if (c->members[i].role != RAFT_VOTER)
-			continue;
-		voters++;
-		connected += node == g->node->config.self || node__connected(g->node, node);
-	}
-	return connected > voters / 2;
-}
-
 /* Rows that a leader's snapshot has declared stale still match this node's own log. */
 static bool has_usable_rows(const NodeGroup *g)
 {
@@ -67,13 +48,14 @@ static bool has_usable_rows(const NodeGroup *g)
 		   (local->state == REPLICA_READY || (local->state == REPLICA_COPYING && is_complete));
 }
 
+/* A leader notices only after an election timeout that it has lost its majority. */
 static SurvivorState describe_survivor(const NodeGroup *g)
 {
 	const Node *n = g->node;
 	SurvivorState state = {.node = n->config.self,
 						   .has_rows = has_usable_rows(g),
 						   .has_leader = node__reaches_leader(g),
-						   .leads_majority = leads_majority(g),
+						   .leads_majority = g->leads && node__reaches_most_voters(g),
 						   .is_recovering = node__is_recovering(g),
 						   .last_index = store_last_index(n->store, g->id)};
 	NodeRoute route;

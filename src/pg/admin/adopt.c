@@ -165,7 +165,7 @@ static NodedbCommand *begin_adoption(bool is_part)
 	listen_address_check_restored();
 	point = is_part ? find_restore_point(&applied) : NULL;
 	if (!is_part && applied.data_groups > 1)
-		abandon_advance_sequences();
+		adoption_advance_sequences();
 	c = command_begin();
 	refuse_member();
 	c->data_groups = applied.data_groups;

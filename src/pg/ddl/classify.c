@@ -234,22 +234,12 @@ dependents(Oid classid, Oid objid, char deptype)
 static void
 add_tables_with(DdlCommand *c, Oid type)
 {
+	/* These change the checks or the lock keys of derived types too. Other commands must not wait for the writers of those. */
+	bool		with_derived = IsA(c->stmt, AlterDomainStmt) || (IsA(c->stmt, AlterEnumStmt) && ((AlterEnumStmt *) c->stmt)->oldVal != NULL);
 	ListCell   *lc;
 
-	/* These change the checks or the lock keys of derived types too. Other commands must not wait for the writers of those. */
-	if (IsA(c->stmt, AlterDomainStmt) || (IsA(c->stmt, AlterEnumStmt) && ((AlterEnumStmt *) c->stmt)->oldVal != NULL))
-	{
-		foreach(lc, ddl_tables_with_type(type))
-			add_after_ancestors(c, lfirst_oid(lc));
-		return;
-	}
-	foreach(lc, dependents(TypeRelationId, type, 0))
-	{
-		ObjectAddress *object = lfirst(lc);
-
-		if (object->classId == RelationRelationId && nodedb_relid_is_distributed(object->objectId))
-			add_after_ancestors(c, object->objectId);
-	}
+	foreach(lc, ddl_tables_with_type(type, with_derived))
+		add_after_ancestors(c, lfirst_oid(lc));
 }
 
 static void

@@ -110,7 +110,7 @@ List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command)
 		&object, command->subtype == AT_AlterColumnType ? DROP_CASCADE : command->behavior);
 }
 
-List *ddl_tables_with_type(Oid type)
+List *ddl_tables_with_type(Oid type, bool with_derived)
 {
 	SysScanDesc scan = catalog_scan_dependents(TypeRelationId, type);
 	List *tables = NIL;
@@ -123,8 +123,8 @@ List *ddl_tables_with_type(Oid type)
 
 		if (user->classid == RelationRelationId && nodedb_relid_is_distributed(user->objid))
 			tables = lappend_oid(tables, user->objid);
-		else if (user->classid == TypeRelationId)
-			tables = list_concat(tables, ddl_tables_with_type(user->objid));
+		else if (with_derived && user->classid == TypeRelationId)
+			tables = list_concat(tables, ddl_tables_with_type(user->objid, true));
 	}
 	catalog_scan_end(scan);
 	return tables;

@@ -16,7 +16,7 @@
 extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior);
 /* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
 extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
-/* The replicated tables with a column of this type, or of a domain, array or range over it. */
-extern List *ddl_tables_with_type(Oid type);
+/* The replicated tables with a column of this type. Domains, arrays and ranges derive from it. */
+extern List *ddl_tables_with_type(Oid type, bool with_derived);
 
 #endif

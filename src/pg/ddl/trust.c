@@ -271,7 +271,7 @@ begin_domain(AlterDomainStmt *stmt, DdlTrust *t)
 
 	/* The validation would take these locks. They abort the writers of a node that has missed the origin's locks. */
 	if (stmt->subtype == 'V' || stmt->subtype == 'C')
-		foreach(lc, ddl_tables_with_type(type))
+		foreach(lc, ddl_tables_with_type(type, true))
 			LockRelationOid(lfirst_oid(lc), ShareLock);
 	if (stmt->subtype == 'V')
 	{

@@ -145,7 +145,7 @@ static bool await_applier(void)
 	}
 }
 
-void abandon_advance_sequences(void)
+void adoption_advance_sequences(void)
 {
 	StoredValuesResult result = {0};
 

@@ -19,6 +19,6 @@ extern void adoption_run(FunctionCallInfo fcinfo, int data_groups,
 						 void (*create_cluster)(FunctionCallInfo fcinfo, int data_groups));
 
 /* Before this server replaces its cluster, move sequences past the values that rows use. */
-extern void abandon_advance_sequences(void);
+extern void adoption_advance_sequences(void);
 
 #endif

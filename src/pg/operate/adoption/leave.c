@@ -493,10 +493,10 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 		adoption_phase() != ADOPTION_LEAVING)
 	{
 		abandon_apply_log(true);
-		abandon_advance_sequences();
+		adoption_advance_sequences();
 	}
 	else if (membership_is_restored() && adoption_phase() != ADOPTION_LEAVING)
-		abandon_advance_sequences();
+		adoption_advance_sequences();
 	state_begin(ADOPTION_LEAVING, NIL);
 	if (leave_cluster_continues())
 		stop_applying();
