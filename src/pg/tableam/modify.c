@@ -20,6 +20,7 @@
 #include "scale/keys/keys.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
+#include "util/copy_line.h"
 #include "util/own_table.h"
 #include "replayed_code.h"
 #include "util/process_mode.h"
@@ -87,6 +88,7 @@ static void lock_new_rows(Relation rel, TupleTableSlot **slots, int n_slots, boo
 {
 	for (int i = 0; i < n_slots; i++)
 	{
+		copy_lines_select(i);
 		row_locks_before_insert(rel, slots[i], duplicate_fails);
 		row_locks_after(TM_Ok);
 	}
@@ -136,14 +138,20 @@ void tableam_tuple_complete_speculative(Relation rel, TupleTableSlot *slot, uint
 void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, CommandId cid, int options, BulkInsertState bistate)
 {
 	bool		captures = captures_new_version(rel);
+	CopyLines	lines;
 
+	copy_lines_begin(&lines, slots, n_slots, bistate);
 	if (captures)
-		lock_new_rows(rel, slots, n_slots, false);	/* COPY would report a later line */
+		lock_new_rows(rel, slots, n_slots, false);	/* an earlier row can have a duplicate too */
+	copy_lines_select(-1);
 	row_storage_of(rel)->multi_insert(rel, slots, n_slots, cid, options, bistate);
 	direct_heap_note(rel, n_slots);
-	if (captures)
-		for (int i = 0; i < n_slots; i++)
-			capture_insert(rel, slots[i]);
+	for (int i = 0; captures && i < n_slots; i++)
+	{
+		copy_lines_select(i);
+		capture_insert(rel, slots[i]);
+	}
+	copy_lines_end(&lines);
 }
 
 TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Snapshot snapshot, Snapshot crosscheck, bool wait,

@@ -41,6 +41,8 @@ typedef struct NewRows
 	ResultRelInfo *target;
 } NewRows;
 
+static int inserted_row = -1; /* its position in the request */
+
 static void use_settings(NewRows *rows, const char *path, int compression)
 {
 	/* An index without sent values is evaluated as in an applier (apply/apply_rights.c). */
@@ -152,6 +154,7 @@ static void serve_insert(Relation rel, CommandId command, StringInfo request, St
 		TupleTableSlot *slot = rows.slots[i];
 
 		CHECK_FOR_INTERRUPTS();
+		inserted_row = i;
 		if (speculative)
 			heap->tuple_insert_speculative(
 				rel, slot, command, 0, NULL,
@@ -159,8 +162,16 @@ static void serve_insert(Relation rel, CommandId command, StringInfo request, St
 		else
 			heap->tuple_insert(rel, slot, command, 0, NULL);
 		put_new_version(reply, slot, index_row(&rows, i, false));
+		inserted_row = -1;
 	}
 	end_new_rows(&rows);
+}
+
+void changes_put_failed_row(StringInfo reply)
+{
+	if (inserted_row >= 0)
+		pq_sendint32(reply, inserted_row);
+	inserted_row = -1;
 }
 
 static void serve_confirm(Relation rel, StringInfo request)

@@ -79,5 +79,7 @@ extern ParamListInfo fragments_read_inputs(StringInfo request);
 /* ---- changes.c ---- */
 
 extern void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo reply);
+/* After any error: if the insertion of a row has caused it, append the row's position. */
+extern void changes_put_failed_row(StringInfo reply);
 
 #endif

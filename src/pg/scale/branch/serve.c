@@ -306,6 +306,7 @@ static void handle_error(StringInfo reply, bool whole)
 		failure = makeStringInfo();
 		appendBinaryStringInfo(failure, reply->data, reply->len);
 	}
+	changes_put_failed_row(reply);
 	RESUME_INTERRUPTS();
 }
 

@@ -15,6 +15,7 @@ typedef struct Claim
 {
 	uint64 table_hash;
 	uint64 hash;
+	uint64 copy_line; /* 0 if the row does not come from COPY */
 	Oid index;
 	int value_bytes;
 } Claim;

@@ -30,6 +30,7 @@
 #include "scale/remote/storage_internal.h"
 #include "session/commit_internal.h"
 #include "session/read_internal.h"
+#include "util/copy_line.h"
 #include "util/monotonic.h"
 #include "util/planted_bugs.h"
 
@@ -63,6 +64,7 @@ static struct
 	bool has_duplicates; /* of a deferred key, when it was last checked */
 	bool is_committing;
 	bool has_postponed; /* a duplicate, which the WITH queries of its statement may still remove */
+	uint64 rejected_line; /* of COPY, for the error that is being raised */
 } state;
 
 static MemoryContext enter_scratch(void)
@@ -126,6 +128,7 @@ static bool claim_value(Relation rel, const ShardKey *part, TupleTableSlot *row)
 	serialize_value(&value, part->key->columns, values, nulls);
 	claim.hash = keys_value_or_null(part->index, values, nulls);
 	claim.value_bytes = value.len;
+	claim.copy_line = copy_line_current();
 	stream_order_check_addition(rel, part->key, claim.hash);
 	handover_note_claim(claim.hash);
 	claim_log_append(&claim, value.data);
@@ -224,6 +227,8 @@ typedef struct Batch
 	List *searches;
 	List *owners;
 	List *numbers;
+	List *claims;
+	uint64 start; /* the position of the first claim */
 	CheckTime time;
 } Batch;
 
@@ -245,8 +250,8 @@ static KeySearch *search_for_index(Batch *batch, Oid index)
 
 static Batch read_batch(uint64 *position)
 {
+	Batch batch = {.start = *position};
 	StringInfo bytes = claim_log_read(position);
-	Batch batch = {0};
 	const char *value;
 	Claim claim;
 
@@ -259,6 +264,7 @@ static Batch read_batch(uint64 *position)
 		add_serialized_value(search, value);
 		batch.owners = lappend(batch.owners, search);
 		batch.numbers = lappend_int(batch.numbers, search->count++);
+		batch.claims = lappend(batch.claims, memcpy(palloc(sizeof(claim)), &claim, sizeof(claim)));
 	}
 	return batch;
 }
@@ -301,8 +307,29 @@ static void await_bulk_removals(const KeySearch *search)
 		(void) removals_await_in_shard(lfirst_oid(cell));
 }
 
+/* Of several lines with one value, PostgreSQL would keep the first. */
+static uint64 find_rejected_line(const Claim *failed, uint64 from)
+{
+	uint64 line = failed->copy_line;
+
+	for (uint64 position = from; position < claim_log_end();)
+	{
+		StringInfo batch = claim_log_read(&position);
+		Claim claim;
+
+		CHECK_FOR_INTERRUPTS();
+		while (claim_log_next(batch, &claim) != NULL)
+			if (claim.index == failed->index && claim.hash == failed->hash &&
+				claim.copy_line > line)
+				return claim.copy_line;
+		pfree(batch->data);
+	}
+	return line;
+}
+
 static void check_batch(const Batch *batch, uint64 required)
 {
+	KeySearch *search;
 	ListCell *cell;
 	int first;
 
@@ -315,8 +342,11 @@ static void check_batch(const Batch *batch, uint64 required)
 	first = search_batch(batch, commit_base(PLACEMENT_DEFAULT));
 	if (first < 0)
 		return;
-	check_duplicate_is_visible(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
-	raise_duplicate(list_nth(batch->owners, first), list_nth_int(batch->numbers, first));
+	search = list_nth(batch->owners, first);
+	check_duplicate_is_visible(search, list_nth_int(batch->numbers, first));
+	if (!search->key->is_deferrable)
+		state.rejected_line = find_rejected_line(list_nth(batch->claims, first), batch->start);
+	raise_duplicate(search, list_nth_int(batch->numbers, first));
 }
 
 static void check_claims(uint64 from, CheckTime time)
@@ -365,6 +395,23 @@ void claims_executor_run(QueryDesc *query, const ExecutorCall *call)
 	}
 }
 
+static void add_copy_context(void *table)
+{
+	if (state.rejected_line > 0)
+		errcontext("COPY %s, line %llu", (char *) table, (unsigned long long) state.rejected_line);
+}
+
+static void check_copy(const CopyStmt *copy, uint64 from)
+{
+	ErrorContextCallback context = {error_context_stack, add_copy_context,
+									copy->relation != NULL ? copy->relation->relname : ""};
+
+	state.rejected_line = 0;
+	error_context_stack = &context;
+	check_statement(from, false);
+	error_context_stack = context.previous;
+}
+
 void claims_utility(UtilityCall *call)
 {
 	Node *command = call->pstmt->utilityStmt;
@@ -377,7 +424,7 @@ void claims_utility(UtilityCall *call)
 		check_claims(0, CHECK_ALL);
 	utility_next(call);
 	if (kind == T_CopyStmt)
-		check_statement(from, false);
+		check_copy((CopyStmt *) command, from);
 	if (kind != T_ConstraintsSetStmt)
 		return;
 	key_timing_set((ConstraintsSetStmt *) command);

@@ -20,6 +20,7 @@
 #include "capture/writeset_internal.h"
 #include "state/member/cluster_version.h"
 #include "stop_event.h"
+#include "util/copy_line.h"
 #include "util/rights.h"
 
 #include "access/htup_details.h"
@@ -180,7 +181,11 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	}
 	values = palloc(count * sizeof(StringInfo));
 	for (int i = 0; i < count; i++)
+	{
+		copy_lines_select(i);
 		values[i] = sent_values_for_insert(rel, slots[i]);
+	}
+	copy_lines_select(-1);
 	begin_change(&request, STORAGE_INSERT, rel, command);
 	pq_sendbyte(&request.bytes, speculative);
 	put_new_rows(&request, slots, values, count);

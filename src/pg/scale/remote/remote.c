@@ -38,6 +38,7 @@
 #include "state/worker/worker_session.h"
 #include "state/member/cluster_version.h"
 #include "wait.h"
+#include "util/copy_line.h"
 #include "util/latch_sleep.h"
 #include "util/planted_bugs.h"
 
@@ -303,6 +304,16 @@ static uint64 read_watermarks(Branch *branch, StringInfo reply)
 	return base;
 }
 
+/* Since 0.7, the position of the new row that has caused the error can follow it. */
+static void raise_received_error(StringInfo reply)
+{
+	ErrorData *error = protocol_get_error(reply);
+
+	if (reply->cursor < reply->len)
+		copy_lines_select((int) pq_getmsgint(reply, 4));
+	ThrowErrorData(error);
+}
+
 /* Returns the handler's reply, or NULL if this branch cannot serve the request. */
 static StringInfo await_answer(Branch *branch, RemoteHeader *header, const StringInfoData *request,
 							   uint64 *base)
@@ -317,7 +328,7 @@ static StringInfo await_answer(Branch *branch, RemoteHeader *header, const Strin
 		status = (RemoteStatus) pq_getmsgbyte(reply);
 		*base = read_watermarks(branch, reply);
 		if (status == REMOTE_ERROR)
-			ThrowErrorData(protocol_get_error(reply));
+			raise_received_error(reply);
 		if (header->has_queue)
 			write_queue_confirm(reply, header->group);
 		if (status != REMOTE_OLD_SCHEMA)
