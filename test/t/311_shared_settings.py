@@ -174,6 +174,14 @@ def a_change_that_would_stop_a_node_is_refused(c: Cluster) -> None:
 
 
 @test
+def new_groups_must_fit_a_pending_limit(c: Cluster) -> None:
+    alter(c, 1, "SET nodedb.max_groups = 3")
+    error = fails("53400", c.execute, 2, "SELECT nodedb.add_data_groups(2)")
+    assert "after a restart" in str(error), error
+    alter(c, 1, "RESET nodedb.max_groups")
+
+
+@test
 def examples_of_the_manual(c: Cluster) -> None:
     server = c.servers[2]
     environment = cli.environment(PATH=os.path.dirname(cli.PROGRAM) + ":" + os.environ["PATH"],

@@ -404,6 +404,19 @@ Datum nodedb_remove_node(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+/* The raft worker checks the values that the nodes are running with. */
+static void check_pending_group_limit(int data_groups)
+{
+	int limit;
+
+	if (parse_int(settings_value_after_restart("nodedb.max_groups"), &limit, 0, NULL) &&
+		limit < (int) nodedb_shared->max_groups && limit <= data_groups)
+		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+						errmsg("there is no room for %d data groups after a restart", data_groups),
+						errdetail("The configuration files set nodedb.max_groups to %d.", limit),
+						errhint("Set nodedb.max_groups to %d or more.", data_groups + 1)));
+}
+
 /*
  * add_data_groups(n int) returns int: more data groups, on all nodes; how many there are then. In line with the schema changes of the cluster: of two such calls the second one counts what
  * the first one has added, and no schema change is under way whose parts were counted before. The refusals that come later, by the raft worker, change nothing either.
@@ -439,6 +452,7 @@ Datum nodedb_add_data_groups(PG_FUNCTION_ARGS)
 						errmsg("a cluster cannot have more than %d data groups", ENTRY_GROUPS_MAX),
 						errdetail("The cluster has %u data groups.", have),
 						errhint("Add fewer data groups.")));
+	check_pending_group_limit((int) have + n);
 	c = command_begin();
 	c->data_groups = have + n;
 	c->timeout_ms = nodedb_commit_timeout;

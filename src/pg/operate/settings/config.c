@@ -210,6 +210,16 @@ char *config_own_value(const Config *config, const char *name)
 	return value != NULL || record == NULL ? value : pstrdup(default_value(record));
 }
 
+char *settings_value_after_restart(const char *name)
+{
+	Config config = config_read(false);
+	const char *value = find_value(config.automatic, name);
+
+	if (value == NULL || is_from_command_line(setting_record(name)))
+		return config_own_value(&config, name);
+	return pstrdup(value);
+}
+
 bool config_is_local(const Config *config, const char *name)
 {
 	const char *listed = find_value(config->automatic, "nodedb.local_settings");

@@ -13,6 +13,9 @@ extern void settings_share_at_adoption(void);
 /* For leave_cluster(): the settings stay in the files, but belong to this server again. */
 extern void settings_forget_cluster(void);
 
+/* The value that an existing setting will have after this server's next start. */
+extern char *settings_value_after_restart(const char *name);
+
 /* The handler of CALL_SETTINGS. */
 extern CallStatus settings_serve(CallRequest *request, NdBuf *reply);
 
