@@ -234,11 +234,11 @@ dependents(Oid classid, Oid objid, char deptype)
 static void
 add_tables_with(DdlCommand *c, Oid type)
 {
-	/* These change the checks or the lock keys of derived types too. Other commands must not wait for the writers of those. */
-	bool		with_derived = IsA(c->stmt, AlterDomainStmt) || (IsA(c->stmt, AlterEnumStmt) && ((AlterEnumStmt *) c->stmt)->oldVal != NULL);
+	/* A new name, schema or owner changes no check and no lock key of the types that contain this one. */
+	bool		is_transitive = !IsA(c->stmt, RenameStmt) && !IsA(c->stmt, AlterObjectSchemaStmt) && !IsA(c->stmt, AlterOwnerStmt);
 	ListCell   *lc;
 
-	foreach(lc, ddl_tables_with_type(type, with_derived))
+	foreach(lc, ddl_tables_with_type(type, is_transitive))
 		add_after_ancestors(c, lfirst_oid(lc));
 }
 

@@ -11,6 +11,7 @@
 #include "util/hash_table.h"
 
 #include "catalog/dependency.h"
+#include "catalog/index.h"
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
@@ -110,22 +111,45 @@ List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command)
 		&object, command->subtype == AT_AlterColumnType ? DROP_CASCADE : command->behavior);
 }
 
-List *ddl_tables_with_type(Oid type, bool with_derived)
+static void add_type_user(TypeUsers *users, const FormData_pg_depend *dependency)
 {
-	SysScanDesc scan = catalog_scan_dependents(TypeRelationId, type);
-	List *tables = NIL;
-	HeapTuple tuple;
+	Oid type = dependency->classid == TypeRelationId ? dependency->objid : InvalidOid;
 
-	check_stack_depth();
-	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	if (dependency->classid == RelationRelationId)
 	{
-		Form_pg_depend user = (Form_pg_depend) GETSTRUCT(tuple);
+		Oid indexed = IndexGetRelation(dependency->objid, true);
 
-		if (user->classid == RelationRelationId && nodedb_relid_is_distributed(user->objid))
-			tables = lappend_oid(tables, user->objid);
-		else if (with_derived && user->classid == TypeRelationId)
-			tables = list_concat(tables, ddl_tables_with_type(user->objid, true));
+		users->tables = list_append_unique_oid(users->tables,
+											   OidIsValid(indexed) ? indexed : dependency->objid);
+		type = get_rel_type_id(dependency->objid);
 	}
-	catalog_scan_end(scan);
+	if (OidIsValid(type))
+		users->types = list_append_unique_oid(users->types, type);
+}
+
+TypeUsers ddl_type_users(Oid type, bool is_transitive)
+{
+	TypeUsers users = {.types = list_make1_oid(type)};
+
+	for (int i = 0; i < (is_transitive ? list_length(users.types) : 1); i++)
+	{
+		SysScanDesc scan = catalog_scan_dependents(TypeRelationId, list_nth_oid(users.types, i));
+		HeapTuple row;
+
+		while (HeapTupleIsValid(row = systable_getnext(scan)))
+			add_type_user(&users, (Form_pg_depend) GETSTRUCT(row));
+		catalog_scan_end(scan);
+	}
+	return users;
+}
+
+List *ddl_tables_with_type(Oid type, bool is_transitive)
+{
+	List *tables = ddl_type_users(type, is_transitive).tables;
+	ListCell *cell;
+
+	foreach (cell, tables)
+		if (!nodedb_relid_is_distributed(lfirst_oid(cell)))
+			tables = foreach_delete_current(tables, cell);
 	return tables;
 }

@@ -16,7 +16,16 @@
 extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior);
 /* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
 extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
-/* The replicated tables with a column of this type. Domains, arrays and ranges derive from it. */
-extern List *ddl_tables_with_type(Oid type, bool with_derived);
+
+typedef struct TypeUsers
+{
+	List *types;  /* the type, followed by the domains, arrays, ranges and rows that contain it */
+	List *tables; /* the relations whose columns or indexes use it */
+} TypeUsers;
+
+/* With is_transitive, the users of the types that contain it count too. */
+extern TypeUsers ddl_type_users(Oid type, bool is_transitive);
+/* The replicated tables among those users. */
+extern List *ddl_tables_with_type(Oid type, bool is_transitive);
 
 #endif

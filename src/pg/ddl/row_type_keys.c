@@ -6,17 +6,15 @@
 #include "row_type_keys.h"
 
 #include "ddl.h"
+#include "dependents.h"
 
 #include "capture/writeset_internal.h"
 #include "scope.h"
 #include "util/catalog_scan.h"
 
-#include "catalog/index.h"
 #include "catalog/pg_am.h"
-#include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_partitioned_table.h"
-#include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -26,40 +24,8 @@
 typedef struct FieldChange
 {
 	Oid added_type; /* InvalidOid if the field was dropped */
-	List *types;	/* the row type, followed by all types that contain it */
-	List *tables;	/* those that use one of the types */
+	TypeUsers users;
 } FieldChange;
-
-/* ---- the users of a type ---- */
-
-static void add_dependent(FieldChange *change, const FormData_pg_depend *dependency)
-{
-	Oid type = dependency->classid == TypeRelationId ? dependency->objid : InvalidOid;
-
-	if (dependency->classid == RelationRelationId)
-	{
-		Oid indexed = IndexGetRelation(dependency->objid, true);
-
-		change->tables = list_append_unique_oid(change->tables,
-												OidIsValid(indexed) ? indexed : dependency->objid);
-		type = get_rel_type_id(dependency->objid);
-	}
-	if (OidIsValid(type))
-		change->types = list_append_unique_oid(change->types, type);
-}
-
-static void find_users(FieldChange *change)
-{
-	for (int i = 0; i < list_length(change->types); i++)
-	{
-		SysScanDesc scan = catalog_scan_dependents(TypeRelationId, list_nth_oid(change->types, i));
-		HeapTuple row;
-
-		while (HeapTupleIsValid(row = systable_getnext(scan)))
-			add_dependent(change, (Form_pg_depend) GETSTRUCT(row));
-		catalog_scan_end(scan);
-	}
-}
 
 /* ---- keys ---- */
 
@@ -75,9 +41,9 @@ static bool key_has_type(const FieldChange *change, Oid table, const int16 *colu
 						 const List *expressions)
 {
 	for (int i = 0, next = 0; i < count; i++)
-		if (list_member_oid(change->types, columns[i] != 0
-											   ? get_atttype(table, columns[i])
-											   : exprType(list_nth(expressions, next++))))
+		if (list_member_oid(change->users.types, columns[i] != 0
+													 ? get_atttype(table, columns[i])
+													 : exprType(list_nth(expressions, next++))))
 			return true;
 	return false;
 }
@@ -102,7 +68,7 @@ pg_noreturn static void refuse_change(const FieldChange *change, const char *key
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			 errmsg("cannot change the fields of type %s because %s \"%s\" uses it",
-					format_type_be(linitial_oid(change->types)), key, get_rel_name(relation)),
+					format_type_be(linitial_oid(change->users.types)), key, get_rel_name(relation)),
 			 errdetail("Stored values would compare or hash differently, so searches could "
 					   "find the wrong rows."),
 			 errhint("%s", hint)));
@@ -159,10 +125,9 @@ static void check_field(const ObjectAddress *field, bool is_added)
 		return;
 	if (is_added)
 		change.added_type = get_atttype(field->objectId, (AttrNumber) field->objectSubId);
-	change.types = list_make1_oid(get_rel_type_id(field->objectId));
-	change.tables = list_make1_oid(field->objectId); /* for an index on the whole row */
-	find_users(&change);
-	foreach (cell, change.tables)
+	change.users = ddl_type_users(get_rel_type_id(field->objectId), true);
+	/* The table itself can have an index on the whole row. */
+	foreach (cell, list_append_unique_oid(list_copy(change.users.tables), field->objectId))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 		{
 			check_partition_key(&change, lfirst_oid(cell));

@@ -859,7 +859,7 @@ hint_at_analyze(const Sharding *p)
 	for (int i = 0; i < p->n_shards; i++)
 		if (p->groups[i] != PLACEMENT_DEFAULT)
 			return 0;
-	return errhint("Run ANALYZE on the table on every node, because autovacuum analyzes only the shards.");
+	return errhint("Run ANALYZE on the table, because autovacuum analyzes only the shards.");
 }
 
 void
