@@ -417,6 +417,18 @@ static void check_pending_group_limit(int data_groups)
 						errhint("Set nodedb.max_groups to %d or more.", data_groups + 1)));
 }
 
+void command_grow(uint32 data_groups, NdGroupId source)
+{
+	NodedbCommand *c;
+
+	check_pending_group_limit((int) data_groups);
+	c = command_begin();
+	c->data_groups = data_groups;
+	c->group = source;
+	c->timeout_ms = nodedb_commit_timeout;
+	(void) command_wait(c, COMMAND_GROW);
+}
+
 /*
  * add_data_groups(n int) returns int: more data groups, on all nodes; how many there are then. In line with the schema changes of the cluster: of two such calls the second one counts what
  * the first one has added, and no schema change is under way whose parts were counted before. The refusals that come later, by the raft worker, change nothing either.
@@ -424,7 +436,6 @@ static void check_pending_group_limit(int data_groups)
 Datum nodedb_add_data_groups(PG_FUNCTION_ARGS)
 {
 	int n = PG_GETARG_INT32(0);
-	NodedbCommand *c;
 	uint32 have;
 
 	session_check_node();
@@ -452,10 +463,6 @@ Datum nodedb_add_data_groups(PG_FUNCTION_ARGS)
 						errmsg("a cluster cannot have more than %d data groups", ENTRY_GROUPS_MAX),
 						errdetail("The cluster has %u data groups.", have),
 						errhint("Add fewer data groups.")));
-	check_pending_group_limit((int) have + n);
-	c = command_begin();
-	c->data_groups = have + n;
-	c->timeout_ms = nodedb_commit_timeout;
-	(void) command_wait(c, COMMAND_GROW);
+	command_grow(have + n, 0);
 	PG_RETURN_INT32((int32) (have + n));
 }

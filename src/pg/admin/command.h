@@ -22,5 +22,7 @@ extern void command_fill_name(NodedbCommand *c, FunctionCallInfo fcinfo, int arg
 extern NodedbCommand *command_wait(NodedbCommand *c, CommandKind kind);
 /* Like command_begin(), for a COMMAND_CHANGE of a running node (change.c). */
 extern NodedbCommand *command_begin_change(NodeChangeKind kind, NdNodeId node, uint32 number);
+/* Raise the number of data groups. If `source` is not 0, the new group gets its placement. */
+extern void command_grow(uint32 data_groups, NdGroupId source);
 
 #endif

@@ -181,14 +181,9 @@ static bool knows_own_state(NdGroupId group)
 static NdGroupId add_group(NdGroupId source)
 {
 	NdGroupId target = placement_groups() + 1;
-	NodedbCommand *c;
 
 	check_group((int) source);
-	c = command_begin();
-	c->data_groups = target;
-	c->group = replicas_are_partial() ? source : 0;
-	c->timeout_ms = nodedb_commit_timeout;
-	(void) command_wait(c, COMMAND_GROW);
+	command_grow(target, replicas_are_partial() ? source : 0);
 	while (replicas_are_partial() && !knows_own_state(target))
 	{
 		command_require_running();
