@@ -244,6 +244,19 @@ def read_while_branch_is_lost(c, settings):
 
 
 @test
+def a_canceled_query_leaves_no_scan_open(c):
+    prepare(c)
+    event = "remote-replied"
+    with c.connect(HERE) as session:
+        session.execute(f"BEGIN; SAVEPOINT s; SET nodedb.stop_at = '{event}'")
+        session.send("SELECT a.id FROM a JOIN a b USING (n) JOIN a c USING (n)")
+        stopped(c, HERE, event)
+        session.cancel()
+        fails("57014", session.result)
+        session.execute("ROLLBACK TO s; CREATE INDEX ON a (n); ROLLBACK")
+
+
+@test
 def repeated_fragments_show_one_state(c):
     equal(read_while_branch_is_lost(c, ""), [("1",), ("-1",), ("0",)])
     fails("40001", read_while_branch_is_lost, c, "SET nodedb.debug_read_bug = partial_repeat")

@@ -75,6 +75,8 @@ void cursors_close(int number)
 
 	if (cursor != NULL)
 		close_cursor(cursor);
+	while (number == ALL_CURSORS && cursors != NIL)
+		close_cursor(llast(cursors));
 }
 
 typedef struct ReadAhead

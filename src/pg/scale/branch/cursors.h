@@ -25,7 +25,7 @@ typedef struct BranchCursor
 extern void *cursors_create(Size size);
 /* Raises an error if the cursor has ended. */
 extern void *cursors_find(int number);
-/* Does nothing if the cursor has ended. */
+/* Does nothing if the cursor has ended. The number can be ALL_CURSORS. */
 extern void cursors_close(int number);
 extern bool cursors_any_is_open(void);
 /*

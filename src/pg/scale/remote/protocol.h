@@ -15,6 +15,8 @@
 #include "nodes/pg_list.h"
 #include "utils/rel.h"
 
+#define ALL_CURSORS (-1) /* in RemoteHeader.closed; a branch of release 0.6 ignores it */
+
 /* The start of every message to a branch. */
 typedef struct RemoteHeader
 {

@@ -69,12 +69,13 @@ typedef struct Branch
 	bool busy;	   /* that request has had no reply */
 	bool has_replied;
 	bool was_reclaimed;
-	bool must_stay;		  /* later requests may rely on what it has reported, such as a size */
-	bool was_refused;	  /* its node had no free process */
-	int replayed;		  /* how many of the shared requests it has run */
-	List *closed;		  /* cursors to close with the next request */
-	uint32 honoured;	  /* from its last reply */
-	uint64 default_index; /* likewise: the node's watermark of group 1 */
+	bool may_have_orphans; /* cursors whose numbers were in a reply that an error has discarded */
+	bool must_stay;		   /* later requests may rely on what it has reported, such as a size */
+	bool was_refused;	   /* its node had no free process */
+	int replayed;		   /* how many of the shared requests it has run */
+	List *closed;		   /* cursors to close with the next request */
+	uint32 honoured;	   /* from its last reply */
+	uint64 default_index;  /* likewise: the node's watermark of group 1 */
 } Branch;
 
 typedef struct Place
@@ -216,6 +217,17 @@ const char *remote_current_role(void)
 	return current_role();
 }
 
+/* Each known cursor has a pin. Pins do not change between a reply and the reading of its number. */
+static void close_orphans(Branch *branch)
+{
+	for (NdGroupId group = 1; current.places != NULL && group < nodedb_shared->max_groups; group++)
+		if (current.places[group].branch == branch && current.places[group].pins > 0)
+			return;
+	list_free(branch->closed);
+	branch->closed = list_make1_int(ALL_CURSORS);
+	branch->may_have_orphans = false;
+}
+
 static void send_request(Branch *branch, RemoteHeader *header, const StringInfoData *request)
 {
 	StringInfo message;
@@ -233,6 +245,8 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 		header->service != REMOTE_SERVICE_FAILOVER && write_queue_has(header->group);
 	if ((header->service != REMOTE_SERVICE_NONE || header->has_queue) && cluster_runs_0_7())
 		header->session = worker_session_describe(true);
+	if (branch->may_have_orphans)
+		close_orphans(branch);
 	header->closed = branch->closed;
 	protocol_put_header(message, header);
 	if (header->has_queue)
@@ -1189,6 +1203,7 @@ static void roll_back_branch(Branch *branch, uint32 level)
 	if (branch->busy)
 		link_cancel(branch->link);
 	branch->busy = false;
+	branch->may_have_orphans = true;
 	protocol_put_header(&message, &header);
 	link_send_quietly(branch->link, message.data, message.len);
 }
