@@ -9,7 +9,7 @@
 
 #define BUFFERED_ROWS_MAX 1000
 
-/* The layout of copyfrom.c's private CopyMultiInsertBuffer, which is checked before each use. */
+/* The layout of PostgreSQL's private CopyMultiInsertBuffer, which is checked before each use. */
 typedef struct CopyBuffer
 {
 	TupleTableSlot *slots[BUFFERED_ROWS_MAX];
