@@ -60,10 +60,28 @@ static bool is_current(const ProgressPeer *peer)
 		   (peer->catch_up_ms < HEALTH_CAUGHT_UP_MS || MUTANT(PROGRESS_IGNORES_PEER_BACKLOG));
 }
 
-static bool is_ahead(const ProgressSample *s, const ProgressPeer *peer, Trouble trouble)
+static uint64_t wait_age_ms(const Progress *p, Trouble trouble)
+{
+	return p->waits[trouble].since_ms == 0 ? 0 : p->sampled_ms - p->waits[trouble].since_ms;
+}
+
+/* Peers with equally slow disks take turns in seeming current, at the start of each flush. */
+static bool flushes_faster(const Progress *p, const ProgressPeer *peer)
+{
+	uint64_t scaled_ms = (uint64_t) peer->flush_us * SLOWER_TIMES / 1000;
+
+	return scaled_ms <= PROGRESS_OUTPACED_MS || scaled_ms <= wait_age_ms(p, TROUBLE_FLUSH);
+}
+
+static bool is_ahead(const Progress *p, const ProgressSample *s, const ProgressPeer *peer,
+					 Trouble trouble)
 {
 	switch (trouble)
 	{
+		case TROUBLE_FLUSH:
+			return is_current(peer) && flushes_faster(p, peer);
+		case TROUBLE_RECOVERING:
+			return peer->healthy;
 		case TROUBLE_SLOW_LOG:
 			return is_current(peer) && (uint64_t) peer->flush_us * SLOWER_TIMES <= s->slow_flush_us;
 		case TROUBLE_LINKS:
@@ -83,15 +101,15 @@ typedef struct Ahead
 	bool most; /* a majority of the peers, of which one is ready */
 } Ahead;
 
-static Ahead find_peers_ahead(const ProgressSample *s, Trouble trouble)
+static Ahead find_peers_ahead(const Progress *p, const ProgressSample *s, Trouble trouble)
 {
 	Ahead ahead = {0};
 	uint32_t count = 0;
 
 	for (const ProgressPeer *peer = s->peers; peer < s->peers + s->peer_count; peer++)
 	{
-		count += is_ahead(s, peer, trouble);
-		ahead.one |= is_ahead(s, peer, trouble) && peer->ready;
+		count += is_ahead(p, s, peer, trouble);
+		ahead.one |= is_ahead(p, s, peer, trouble) && peer->ready;
 	}
 	ahead.most = ahead.one && 2 * count > s->peer_count;
 	return ahead;
@@ -154,14 +172,9 @@ static void measure_wait(Progress *p, const ProgressSample *s, Trouble trouble, 
 		*wait = (ProgressWait){.since_ms = waits ? s->now_ms : 0, .position = position};
 		return;
 	}
-	ahead = find_peers_ahead(s, trouble);
+	ahead = find_peers_ahead(p, s, trouble);
 	measure_lead(&wait->most, ahead.most, step_ms);
 	measure_lead(&wait->one, ahead.one, step_ms);
-}
-
-static uint64_t wait_age_ms(const Progress *p, Trouble trouble)
-{
-	return p->waits[trouble].since_ms == 0 ? 0 : p->sampled_ms - p->waits[trouble].since_ms;
 }
 
 /* The position moves only when the node has applied a good part of the commits that came after it. */
@@ -204,7 +217,7 @@ static void measure_waits(Progress *p, const ProgressSample *s)
 static bool is_outpaced(const Progress *p, const ProgressSample *s, Trouble trouble)
 {
 	return exceeds(&p->waits[trouble].most, PROGRESS_OUTPACED_MS) &&
-		   find_peers_ahead(s, trouble).most;
+		   find_peers_ahead(p, s, trouble).most;
 }
 
 /* Such a node cannot serve, so one peer that can is reason enough to send the clients there. */
@@ -247,6 +260,13 @@ static void measure_backlog(Progress *p, const ProgressSample *s)
 	p->far_behind &= s->catch_up_ms >= HEALTH_CAUGHT_UP_MS && s->other_is_current;
 }
 
+/* A backlog that this node's trouble has caused on the peers needs some time to clear. */
+static bool peers_can_stand_in(const Progress *p, const ProgressSample *s)
+{
+	return s->now_ms < p->peers_current_ms + FAR_BEHIND_MS &&
+		   find_peers_ahead(p, s, TROUBLE_RECOVERING).most;
+}
+
 void progress_step(Progress *p, const ProgressSample *s)
 {
 	bool was_sick = p->trouble != TROUBLE_NONE;
@@ -254,7 +274,9 @@ void progress_step(Progress *p, const ProgressSample *s)
 
 	measure_waits(p, s);
 	trouble = find_trouble(p, s);
-	p->peers_are_current = find_peers_ahead(s, TROUBLE_NONE).most;
+	p->peers_are_current = find_peers_ahead(p, s, TROUBLE_NONE).most;
+	if (p->peers_are_current)
+		p->peers_current_ms = s->now_ms;
 	p->outpaced = trouble != TROUBLE_NONE && is_outpaced(p, s, trouble);
 	if (trouble != TROUBLE_NONE && !was_sick)
 		p->hold_ms = p->troubled_ms != 0 && s->now_ms < p->troubled_ms + RELAPSE_MS
@@ -263,7 +285,7 @@ void progress_step(Progress *p, const ProgressSample *s)
 	if (trouble != TROUBLE_NONE || (was_sick && still_struggles(p, s)))
 		p->troubled_ms = s->now_ms;
 	if (trouble == TROUBLE_NONE && was_sick && s->now_ms < p->troubled_ms + p->hold_ms &&
-		p->peers_are_current && !MUTANT(PROGRESS_RETURNS_AT_ONCE))
+		peers_can_stand_in(p, s) && !MUTANT(PROGRESS_RETURNS_AT_ONCE))
 		trouble = TROUBLE_RECOVERING;
 	p->trouble = trouble;
 	measure_backlog(p, s);

@@ -97,6 +97,7 @@ typedef struct Progress
 	uint64_t poor_links_ms; /* when most links were last poor */
 	uint64_t troubled_ms;	/* the last sign of trouble while the node was sick */
 	uint64_t hold_ms;
+	uint64_t peers_current_ms; /* when peers_are_current was last true */
 	uint64_t backlog_since_ms; /* 0: the backlog is not long */
 } Progress;
 

@@ -166,6 +166,25 @@ static void a_slow_node_returns_when_it_is_needed(void **state)
 	assert_int_equal(ms_until(true), NEVER);
 }
 
+static void a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts(void **state)
+{
+	(void) state;
+	sample.applying = true;
+	expect_sickness(TROUBLE_APPLY);
+	peers[0].catch_up_ms = 2000;
+	sample.catch_up_ms = 2000;
+	sample.applying = false;
+	assert_int_equal(ms_until(false), 3000);
+}
+
+static void a_slow_flush_counts_only_next_to_faster_disks(void **state)
+{
+	(void) state;
+	sample.flushing = true;
+	peers[0].flush_us = peers[1].flush_us = 800000;
+	assert_in_range(ms_until(true), 8000, 20000);
+}
+
 static void each_relapse_doubles_the_time_out_of_service(void **state)
 {
 	static const uint32_t hold_ms[] = {1000, 2000, 4000, 8000, 16000, 16000, 1000};
@@ -267,6 +286,8 @@ int main(void)
 		TEST(silent_peers_and_pauses_prove_nothing),
 		TEST(a_stalled_node_needs_only_one_ready_peer),
 		TEST(a_slow_node_returns_when_it_is_needed),
+		TEST(a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts),
+		TEST(a_slow_flush_counts_only_next_to_faster_disks),
 		TEST(each_relapse_doubles_the_time_out_of_service),
 		TEST(a_node_returns_only_without_a_backlog),
 		TEST(poor_links_count_despite_late_reports_and_lucky_seconds),
