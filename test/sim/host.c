@@ -589,7 +589,9 @@ void host_start(Host *h)
 		h->groups[g].lease = (NodeLease) {0};
 	/* Within what lease.c allows. */
 	h->lease_rate = 955 + (uint32_t) (nd_checksum(&h->incarnation, sizeof h->incarnation, h->id) % 91);
-	h->counter = 0;
+	/* After a disk rollback the incarnation can repeat, and the checkers need unique transaction IDs. */
+	if (!h->earlier)
+		h->counter = 0;
 	h->idle_rounds = 0;
 	h->health = (HostHealth) {.reason = SERVING_STARTING};
 	h->linger_end = 0;
