@@ -55,7 +55,7 @@ MAY_USE = {
     REPAIR: {"apply", COMPARE, "tableam"},
     "operate/backup": {"session"},
     COPY: set(),
-    "decoding": {"session", "capture"},
+    "decoding": {"session", "capture", SETTINGS},
     "raft_worker": {"apply", "call", COPY, "locks", REMOTE, "sequence"},
     ADOPTION: {"jobs", "ddl", "sequence", "session", "capture", SETTINGS},
     "admin": {ADOPTION, COMPARE, COPY, "ddl", "session", "locks", "capture", REMOTE, MOVES,

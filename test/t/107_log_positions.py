@@ -299,6 +299,10 @@ def a_node_that_joins_serves_who_has_what_came_before(c):
             " JOIN nodedb.nodes ON node = node_id WHERE is_self AND slots.name = 'b'") == "t")
         error = fails("55000", asks, c, new, "b", "0/0")
         equal("cannot stream changes after" in str(error), True, str(error))
+        for function in "get", "peek", "get_binary", "peek_binary":
+            assert "lacks changes" in str(fails(
+                "55000", c.execute, new,
+                f"SELECT pg_logical_slot_{function}_changes('b', NULL, NULL)"))
         subscriber.execute("ALTER SUBSCRIPTION b ENABLE")
         poll("the second row", lambda: ids(subscriber, "b") == "1 2")
         wait_for_slots(c, "b")
@@ -306,6 +310,17 @@ def a_node_that_joins_serves_who_has_what_came_before(c):
         c.execute(2, "INSERT INTO b VALUES (3)")
         poll("the third row", lambda: ids(subscriber, "b") == "1 2 3")
         subscriber.execute("DROP SUBSCRIPTION b")
+
+
+@test
+def a_slot_must_fit_the_pending_settings(c):
+    for name, value in ("wal_level", "replica"), ("max_replication_slots", 0):
+        c.execute(1, f"ALTER SYSTEM SET {name} = {value}")
+        try:
+            error = fails("55000", c.execute, 1, "CALL nodedb.create_slot('late', 'test_decoding')")
+            assert name in error.detail, error
+        finally:
+            c.execute(1, f"ALTER SYSTEM RESET {name}")
 
 
 @test

@@ -31,6 +31,10 @@ PG_FUNCTION_INFO_V1(nodedb_drop_slot);
 
 /* For ../redirect/redirect.c. */
 extern Datum slots_create_local(PG_FUNCTION_ARGS);
+extern Datum slots_get_changes(PG_FUNCTION_ARGS);
+extern Datum slots_get_binary_changes(PG_FUNCTION_ARGS);
+extern Datum slots_peek_changes(PG_FUNCTION_ARGS);
+extern Datum slots_peek_binary_changes(PG_FUNCTION_ARGS);
 
 typedef struct Request
 {
@@ -205,4 +209,53 @@ Datum slots_create_local(PG_FUNCTION_ARGS)
 	if (MyBackendType != B_BG_WORKER)
 		slots_await_earlier_commits();
 	return pg_create_logical_replication_slot(fcinfo);
+}
+
+static bool lacks_changes(const char *name)
+{
+	ClusterSlot slot;
+
+	slots_find(name, &slot);
+	return slot.begins > slot.confirmed;
+}
+
+/* A node that has joined or was rebuilt would silently start at its own first change. */
+static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
+{
+	const char *name = PG_ARGISNULL(0) ? "" : NameStr(*PG_GETARG_NAME(0));
+
+	CheckSlotPermissions();
+	if (!lacks_changes(name))
+		return read(fcinfo);
+	/* This node may not have applied the end of nodedb.create_slot() yet. */
+	slots_await_earlier_commits();
+	if (lacks_changes(name))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("replication slot \"%s\" lacks changes on this node", name),
+				 errdetail("This node has received the slot later than the other nodes, and no "
+						   "streaming consumer has confirmed the earlier changes."),
+				 errhint("Use another node, or create the slot again and resynchronize the "
+						 "consumer.")));
+	return read(fcinfo);
+}
+
+Datum slots_get_changes(PG_FUNCTION_ARGS)
+{
+	return read_changes(pg_logical_slot_get_changes, fcinfo);
+}
+
+Datum slots_get_binary_changes(PG_FUNCTION_ARGS)
+{
+	return read_changes(pg_logical_slot_get_binary_changes, fcinfo);
+}
+
+Datum slots_peek_changes(PG_FUNCTION_ARGS)
+{
+	return read_changes(pg_logical_slot_peek_changes, fcinfo);
+}
+
+Datum slots_peek_binary_changes(PG_FUNCTION_ARGS)
+{
+	return read_changes(pg_logical_slot_peek_binary_changes, fcinfo);
 }

@@ -7,6 +7,7 @@
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
 #include "internal.h"
+#include "operate/settings/settings.h"
 #include "state/commit/ledger.h"
 #include "placement.h"
 #include "session/read.h"
@@ -268,6 +269,7 @@ int64 slots_insert(const char *name, const char *plugin, uint64 confirmed)
 		ARGUMENTS(ARGUMENT_TEXT(name), ARGUMENT_TEXT(plugin), ARGUMENT_INT8(confirmed),
 				  ARGUMENT_INT8(nodedb_shared->cluster_id), ARGUMENT_INT8(made));
 
+	settings_check_new_slot(name);
 	wakes_at_commit = true;
 	internal_run("INSERT INTO nodedb.slots (name, plugin, confirmed, cluster, made)"
 				 " VALUES ($1, $2, $3, $4, $5)",

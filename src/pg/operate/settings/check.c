@@ -153,6 +153,27 @@ static void check_later_use(const char *name, const char *value)
 		REFUSE("\"wal_level\" must be \"logical\" while logical replication slots exist");
 }
 
+pg_noreturn static void refuse_pending_setting(const char *setting)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("cannot create a replication slot that would prevent a restart"),
+					errdetail("The configuration files lower %s to %s.", setting,
+							  settings_value_after_restart(setting)),
+					errhint("Raise the setting again, and repeat the command.")));
+}
+
+void settings_check_new_slot(const char *name)
+{
+	int count = count_slots(false) + (SearchNamedReplicationSlot(name, true) == NULL);
+	int limit;
+
+	if (pg_strcasecmp(settings_value_after_restart("wal_level"), "logical") != 0)
+		refuse_pending_setting("wal_level");
+	if (parse_int(settings_value_after_restart("max_replication_slots"), &limit, 0, NULL) &&
+		limit < max_replication_slots && limit < count)
+		refuse_pending_setting("max_replication_slots");
+}
+
 /* ---- a trial start ---- */
 
 static void append_word(StringInfo command, const char *word)

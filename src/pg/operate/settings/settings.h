@@ -15,6 +15,8 @@ extern void settings_forget_cluster(void);
 
 /* The value that an existing setting will have after this server's next start. */
 extern char *settings_value_after_restart(const char *name);
+/* Refuse a logical slot with which this server, and so probably all nodes, could not restart. */
+extern void settings_check_new_slot(const char *name);
 
 /* The handler of CALL_SETTINGS. */
 extern CallStatus settings_serve(CallRequest *request, NdBuf *reply);
