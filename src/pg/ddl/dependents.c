@@ -88,6 +88,11 @@ List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior
 			relids = add_replicated(relids, ddl_owning_table(next));
 		if (OidIsValid(parent))
 			relids = add_replicated(relids, get_default_partition_oid(parent));
+		/* The keys of row locks can contain a row type that the cascade takes a field from. */
+		if (i > 0 && next->classId == RelationRelationId && next->objectSubId > 0 &&
+			OidIsValid(get_rel_type_id(next->objectId)))
+			relids =
+				list_concat(relids, ddl_tables_with_type(get_rel_type_id(next->objectId), true));
 		enqueue_dependents(&walk, next);
 	}
 	hash_destroy(walk.seen);
