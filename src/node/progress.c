@@ -43,9 +43,10 @@ ProgressPeer progress_describe_peer(ProgressReports *reports, NdNodeId node,
 		reports->was_healthy_until_ms = now_ms + LATELY_MS;
 		reports->flawed_link_count = health->said.flawed_links;
 	}
+	/* An idle peer's backlog may be a multi-group transaction that this very node holds up. */
 	return (ProgressPeer){.healthy = healthy,
 						  .ready = reason == SERVING_READY,
-						  .catch_up_ms = health->said.catch_up_ms,
+						  .catch_up_ms = health->said.is_idle ? 0 : health->said.catch_up_ms,
 						  .flush_us = health->said.disk_us,
 						  .stored = health->said.reached,
 						  .unreached_group_count = health->said.unreached_groups,
@@ -260,10 +261,10 @@ static void measure_backlog(Progress *p, const ProgressSample *s)
 	p->far_behind &= s->catch_up_ms >= HEALTH_CAUGHT_UP_MS && s->other_is_current;
 }
 
-/* A backlog that this node's trouble has caused on the peers needs some time to clear. */
+/* A peer's brief backlog is no reason to return early, only to leave again. */
 static bool peers_can_stand_in(const Progress *p, const ProgressSample *s)
 {
-	return s->now_ms < p->peers_current_ms + FAR_BEHIND_MS &&
+	return s->now_ms < p->peers_current_ms + PROGRESS_HOLD_MS &&
 		   find_peers_ahead(p, s, TROUBLE_RECOVERING).most;
 }
 
@@ -277,6 +278,7 @@ void progress_step(Progress *p, const ProgressSample *s)
 	p->peers_are_current = find_peers_ahead(p, s, TROUBLE_NONE).most;
 	if (p->peers_are_current)
 		p->peers_current_ms = s->now_ms;
+	p->is_idle = s->backlog == 0 && p->wait_ms < HEALTH_CAUGHT_UP_MS;
 	p->outpaced = trouble != TROUBLE_NONE && is_outpaced(p, s, trouble);
 	if (trouble != TROUBLE_NONE && !was_sick)
 		p->hold_ms = p->troubled_ms != 0 && s->now_ms < p->troubled_ms + RELAPSE_MS

@@ -88,6 +88,7 @@ typedef struct Progress
 	bool outpaced;			/* the result: most peers do not have that trouble */
 	bool peers_are_current; /* the result: most peers are healthy and have no backlog */
 	uint32_t wait_ms;		/* the result: the age of the oldest work that makes no progress */
+	bool is_idle;			/* the result: it has no commit to apply, and no work that stalls */
 	bool far_behind;		/* the result: it has a long backlog, and another member has none */
 
 	ProgressWait waits[TROUBLE_RECOVERING];

@@ -145,6 +145,7 @@ void health_tick(Host *h)
 		update_reason(h);
 	}
 	report.ready = own->caught_up;
+	report.is_idle = own->progress.is_idle;
 	report.serving = own->reason + 1;
 	report.disk_us = (uint32_t) (own->smooth_flush_us / SMOOTHING);
 	report.catch_up_ms = own->backlog.catch_up_ms > own->progress.wait_ms ? own->backlog.catch_up_ms

@@ -166,6 +166,26 @@ static void a_slow_node_returns_when_it_is_needed(void **state)
 	assert_int_equal(ms_until(true), NEVER);
 }
 
+static void a_peer_that_waits_for_this_node_is_ahead(void **state)
+{
+	MemberHealth health = {.known = true,
+						   .said = {.sent = 1, .serving = SERVING_READY + 1, .catch_up_ms = 9000}};
+	ProgressReports reports = {0};
+
+	(void) state;
+	sample.applying = true;
+	sample.backlog = 1;
+	peers[0] = peers[1] = progress_describe_peer(&reports, 2, &health, true, true, 1);
+	assert_int_equal(ms_until(true), NEVER);
+	assert_false(progress.is_idle);
+	begin(state);
+	assert_true(progress.is_idle);
+	sample.applying = true;
+	health.said.is_idle = true;
+	peers[0] = peers[1] = progress_describe_peer(&reports, 2, &health, true, true, 1);
+	expect_sickness(TROUBLE_APPLY);
+}
+
 static void a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts(void **state)
 {
 	(void) state;
@@ -174,7 +194,7 @@ static void a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts(void **state)
 	peers[0].catch_up_ms = 2000;
 	sample.catch_up_ms = 2000;
 	sample.applying = false;
-	assert_int_equal(ms_until(false), 3000);
+	assert_int_equal(ms_until(false), PROGRESS_HOLD_MS);
 }
 
 static void a_slow_flush_counts_only_next_to_faster_disks(void **state)
@@ -286,8 +306,9 @@ int main(void)
 		TEST(silent_peers_and_pauses_prove_nothing),
 		TEST(a_stalled_node_needs_only_one_ready_peer),
 		TEST(a_slow_node_returns_when_it_is_needed),
-		TEST(a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts),
+		TEST(a_peer_that_waits_for_this_node_is_ahead),
 		TEST(a_slow_flush_counts_only_next_to_faster_disks),
+		TEST(a_backlog_of_the_peers_ends_the_hold_only_if_it_lasts),
 		TEST(each_relapse_doubles_the_time_out_of_service),
 		TEST(a_node_returns_only_without_a_backlog),
 		TEST(poor_links_count_despite_late_reports_and_lucky_seconds),

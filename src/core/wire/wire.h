@@ -253,6 +253,7 @@ typedef struct WireHealth
 	uint32_t	unlinked_count;
 	NdNodeId	unlinked[RAFT_MEMBERS_MAX];	/* members that it reaches only through a third one, or not at all */
 	bool		tablespace_full;	/* like `disk_full`, for the disk of any tablespace */
+	bool		is_idle;		/* it has nothing that it could apply, so any `lag` waits for other nodes */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -133,6 +133,7 @@ static void report_to_members(void (*send)(Node *, const WireHealth *))
 	own.lag = apply_lag();
 	flow_control_fill_report(&own);
 	own.catch_up_ms = Max(own.catch_up_ms, progress_watch_result()->wait_ms);
+	own.is_idle = progress_watch_result()->is_idle;
 	own.unreached_groups = pg_atomic_read_u32(&nodedb_health->replicas.unavailable_group_count);
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&
