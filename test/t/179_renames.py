@@ -36,6 +36,20 @@ def a_change_of_a_nested_type_waits_for_row_locks(c):
 
 
 @test
+def a_change_of_a_type_gives_way_to_a_writer_of_two_tables(c):
+    make(c, "CREATE TYPE tone AS ENUM ('a'); CREATE TYPE chord AS (t tone);"
+         "CREATE TABLE bass (v chord); CREATE TABLE treble (v chord)")
+    for change in "tone RENAME VALUE 'a' TO 'b'", "chord ADD ATTRIBUTE n int":
+        with c.connect(2) as writer, c.connect(1) as migration:
+            writer.execute("BEGIN; INSERT INTO treble VALUES (NULL)")
+            migration.send("ALTER TYPE " + change)
+            poll("its wait", lambda: local(c, 2, "SELECT (SELECT 1 FROM pg_locks WHERE NOT granted"
+                                           " AND relation = 'treble'::regclass)"))
+            writer.execute("INSERT INTO bass VALUES (NULL); COMMIT")
+            migration.result()
+
+
+@test
 def only_an_index_that_changes_their_keys_excludes_row_locks(c):
     make(c, "CREATE TABLE parent (code int NOT NULL UNIQUE, name text);"
          "INSERT INTO parent VALUES (1);"

@@ -253,10 +253,18 @@ typedef struct Locking
 	bool any;
 } Locking;
 
+/* PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. */
+static bool may_be_additional(const DdlCommand *c, Oid relid)
+{
+	return IsA(c->stmt, AlterEnumStmt) || IsA(c->stmt, AlterDomainStmt) ||
+		   (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
+		   has_superclass(relid);
+}
+
 static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
 {
 	bool yields = wait == TABLE_LOCK_QUEUE && locking->failed_rounds < REPEATED_YIELDS_MAX &&
-				  cluster_runs_0_7() && has_superclass(relid);
+				  cluster_runs_0_7() && may_be_additional(locking->command, relid);
 	bool taken;
 
 	locking->awaited_child = yields ? relid : InvalidOid;
