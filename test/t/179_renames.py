@@ -23,13 +23,16 @@ def a_command_that_changes_the_keys_of_row_locks_waits_for_them(c):
 @test
 def a_change_of_a_nested_type_waits_for_row_locks(c):
     make(c, "CREATE TYPE label AS ENUM ('a'); CREATE SCHEMA far; CREATE TYPE far.spare AS ENUM ();"
-         "CREATE TYPE core AS (l label, s far.spare); CREATE TYPE shell AS (c core[]);"
-         "CREATE TABLE nested (v shell); INSERT INTO nested VALUES (ROW(ARRAY['(a,)'::core]))")
+         "CREATE TABLE source (); CREATE VIEW shown AS TABLE source;"
+         "CREATE TYPE core AS (l label, s far.spare, w shown);"
+         "CREATE TYPE shell AS (c core[]);"
+         "CREATE TABLE nested (v shell); INSERT INTO nested VALUES (ROW(ARRAY['(a,,)'::core]))")
     with c.connect(2) as worker, c.connect(1) as migration:
         worker.execute("BEGIN; TABLE nested FOR UPDATE")
         migration.execute("SET lock_timeout = 200")
         for command in ("ALTER TYPE label RENAME VALUE 'a' TO 'b'", "DROP TYPE far.spare CASCADE",
-                        "DROP SCHEMA far CASCADE", "ALTER TYPE core ADD ATTRIBUTE n int"):
+                        "DROP SCHEMA far CASCADE", "DROP TABLE source CASCADE",
+                        "ALTER TYPE core ADD ATTRIBUTE n int"):
             fails("55P03", migration.execute, command)
         migration.execute("RESET lock_timeout; ALTER TYPE label ADD VALUE 'c'")
         equal(c.execute(3, "TABLE nested FOR UPDATE SKIP LOCKED"), [])

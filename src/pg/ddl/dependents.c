@@ -13,8 +13,10 @@
 #include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/partition.h"
+#include "catalog/pg_attrdef.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_rewrite.h"
 #include "catalog/pg_statistic_ext.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
@@ -69,6 +71,23 @@ static List *add_replicated(List *relids, Oid relid)
 	return lappend_oid(relids, relid);
 }
 
+/*
+ * The keys of row locks can contain a row type. A view's rule takes the view's type with it, and a
+ * generation expression its column.
+ */
+static List *tables_that_lose_a_field(const ObjectAddress *dropped)
+{
+	Oid relid = InvalidOid;
+
+	if (dropped->classId == RelationRelationId && dropped->objectSubId > 0)
+		relid = dropped->objectId;
+	else if (dropped->classId == RewriteRelationId || dropped->classId == AttrDefaultRelationId)
+		relid = ddl_owning_table(dropped);
+	if (!OidIsValid(relid) || !OidIsValid(get_rel_type_id(relid)))
+		return NIL;
+	return ddl_tables_with_type(get_rel_type_id(relid), true);
+}
+
 List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior)
 {
 	Walk walk = {.behavior = behavior};
@@ -88,11 +107,8 @@ List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior
 			relids = add_replicated(relids, ddl_owning_table(next));
 		if (OidIsValid(parent))
 			relids = add_replicated(relids, get_default_partition_oid(parent));
-		/* The keys of row locks can contain a row type that the cascade takes a field from. */
-		if (i > 0 && next->classId == RelationRelationId && next->objectSubId > 0 &&
-			OidIsValid(get_rel_type_id(next->objectId)))
-			relids =
-				list_concat(relids, ddl_tables_with_type(get_rel_type_id(next->objectId), true));
+		if (i > 0)
+			relids = list_concat(relids, tables_that_lose_a_field(next));
 		enqueue_dependents(&walk, next);
 	}
 	hash_destroy(walk.seen);
