@@ -18,7 +18,8 @@
  *    evenly, or gives the preferred zone its first voter. The choice is therefore stable.
  * 2. A voter that is absent for AWAY_MS loses its vote to a connected learner, if there is one.
  * 3. A voter is demoted only after its successor votes in every group, and a connected voter only
- *    while all chosen members are connected. Moving a vote therefore never weakens a group.
+ *    while all chosen members are connected and answer. Moving a vote therefore never weakens a
+ *    group.
  * 4. A group never demotes a voter that it needs for its quorum (member.c, invariant 4).
  *
  * Each step is one change of group 0's configuration. After a crash or a leader change, the next
@@ -242,11 +243,32 @@ static bool next_vote_change(const Node *n, WireMember *out)
 	return true;
 }
 
+/* A paused node stays connected. Only a leader that is awake knows whether a voter answers. */
+static bool needs_vote_of(Node *n, NdNodeId voter)
+{
+	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
+	RaftStatus *s = &n->scratch_status;
+
+	if (!is_present(n, voter) || node_is_member_lost(n, voter))
+		return false;
+	raft_status(n->groups[0]->raft, s);
+	for (uint32_t i = 0; i < s->n_peers; i++)
+	{
+		const RaftMember *m = raft_configuration_find(c, s->peers[i].node);
+
+		if (m != NULL && m->role == RAFT_VOTER && m->node != voter && !node__learns(m) &&
+			is_present(n, m->node) && !node_is_member_lost(n, m->node) && !s->peers[i].active)
+			return true;
+	}
+	return false;
+}
+
 bool node__choose_voters(Node *n)
 {
 	WireMember w;
 
-	return next_vote_change(n, &w) && node__put_member(n, &w) == ND_OK;
+	return next_vote_change(n, &w) && !(w.learns && needs_vote_of(n, w.node)) &&
+		   node__put_member(n, &w) == ND_OK;
 }
 
 void node__voter_ticks(Node *n)
