@@ -644,7 +644,7 @@ static void hear_health(void *ctx, const WireHealth *h)
 static void test_health(void **state)
 {
 	static const uint8_t golden[] = {0x62, 20, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 48, 6, 56, 7, 64, 8, 72, 1, 80, 1};
-	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0, 0, 0, 0, false, false, false, false, 0, 0, {0}, false};
+	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0, 0, 0, 0, false, false, false, false, 0, 0, {0}, false, false};
 	NdBuf		buf;
 
 	(void) state;
@@ -664,9 +664,9 @@ static void test_health(void **state)
 	assert_int_equal(wire_decode(buf.data, buf.len, 1, 2, &(WireSink) {.health = hear_health}), ND_OK);
 	assert_true(heard.applied == 12 && heard.catch_up_ms == 13);
 	buf.len = 0;
-	wire_put_health(&buf, &(WireHealth) {.link_is_poor = true, .flawed_links = 18, .unlinked_count = 2, .unlinked = {3, 300}});
+	wire_put_health(&buf, &(WireHealth) {.link_is_poor = true, .flawed_links = 18, .unlinked_count = 2, .unlinked = {3, 300}, .is_idle = true});
 	assert_int_equal(wire_decode(buf.data, buf.len, 1, 2, &(WireSink) {.health = hear_health}), ND_OK);
-	assert_true(heard.link_is_poor && heard.flawed_links == 18);
+	assert_true(heard.link_is_poor && heard.flawed_links == 18 && heard.is_idle);
 	assert_true(heard.unlinked_count == 2 && heard.unlinked[1] == 300);
 	nd_buf_free(&buf);
 }
