@@ -11,6 +11,7 @@ from postgres import BIN
 from pq import Connection
 import manual
 import untidy
+from workers import paused
 
 CONF, SUBSCRIBE, CREATE_SLOT, END = map("\n".join, manual.blocks(
     "docs/change-stream.md", "Set up a consumer", "Resynchronize a consumer"))
@@ -310,6 +311,50 @@ def a_node_that_joins_serves_who_has_what_came_before(c):
         c.execute(2, "INSERT INTO b VALUES (3)")
         poll("the third row", lambda: ids(subscriber, "b") == "1 2 3")
         subscriber.execute("DROP SUBSCRIPTION b")
+
+
+@test
+def a_slot_that_was_dropped_on_one_node_is_refused_there_in_any_snapshot(c):
+    read = "SELECT data FROM pg_logical_slot_peek_changes('gap', NULL, NULL)"
+    c.execute(1, "CREATE TABLE gap (id int)")
+    c.execute(1, "CALL nodedb.create_slot('gap', 'test_decoding')")
+    c.execute(1, "INSERT INTO gap VALUES (1)")
+    with c.connect(2) as old:
+        old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM gap")
+        c.execute(2, "SELECT pg_drop_replication_slot('gap')")
+        poll("the new slot", lambda: c.value(
+            2, "SELECT bool_or(begins > confirmed) FROM nodedb.slots"
+            " JOIN nodedb.slot_nodes ON slot = name WHERE name = 'gap'") == "t")
+        fails("55000", old.execute, read)
+    # This is the state between the worker's creation of the slot and its next commit.
+    with paused(c, 2, "slots"):
+        c.execute(2, "UPDATE nodedb.slot_nodes SET begins = NULL"
+                  " WHERE slot = 'gap' AND node = nodedb.node_id('node2')")
+        fails("55000", c.execute, 2, read)
+    assert any("INSERT" in line for line, in c.execute(1, read))
+    c.execute(1, "SELECT nodedb.drop_slot('gap')")
+
+
+@test
+def a_canceled_creation_can_be_repeated(c):
+    create = "CALL nodedb.create_slot('twice', 'test_decoding')"
+    inserted = ("SELECT data FROM pg_logical_slot_peek_changes('twice', NULL, NULL)"
+                " WHERE data LIKE 'table public.twice:%'")
+    c.execute(1, "CREATE TABLE twice (id int)")
+    with c.connect(2) as blocker, c.connect(1) as session:
+        blocker.execute("BEGIN; SELECT pg_current_xact_id()")
+        session.send(create)
+        poll("its row", lambda: c.execute(1, "SELECT FROM nodedb.slots WHERE name = 'twice'"))
+        session.cancel()
+        fails("57014", session.result)
+    c.execute(1, "INSERT INTO twice VALUES (0)")
+    c.execute(3, create)
+    c.execute(1, "INSERT INTO twice VALUES (1)")
+    for node in c:
+        poll("the row", lambda: c.execute(node, inserted))
+    equal(c.execute(3, inserted), [("table public.twice: INSERT: id[integer]:1",)])
+    fails("23505", c.execute, 3, create)
+    c.execute(1, "SELECT nodedb.drop_slot('twice')")
 
 
 @test

@@ -41,20 +41,26 @@ typedef struct Request
 	Datum name;
 	Datum plugin;
 	Datum keepers; /* with a replication factor, the nodes that get the slot; otherwise 0 */
+	int64 made;
 	char *missing; /* a node that does not have the slot yet */
 	uint64 begins;
 } Request;
 
 static void execute_query(const Request *r, const char *query)
 {
-	internal_run(query, ARGUMENTS({TEXTOID, r->name}, {INT8ARRAYOID, r->keepers, r->keepers == 0}));
+	internal_run(query, ARGUMENTS({TEXTOID, r->name}, {INT8ARRAYOID, r->keepers, r->keepers == 0},
+								  ARGUMENT_INT8(r->made)));
 }
 
 static void insert_slot_row(void *arg)
 {
-	const Request *r = arg;
+	Request *r = arg;
 
-	(void) slots_insert(TextDatumGetCString(r->name), TextDatumGetCString(r->plugin), 0);
+	/* An interrupted call leaves a slot without a common start, which no consumer can have read. */
+	execute_query(r, "DELETE FROM nodedb.slots s WHERE name = $1 AND confirmed = 0 AND NOT EXISTS"
+					 " (SELECT FROM nodedb.slot_nodes n WHERE slot = $1 AND n.made = s.made"
+					 " AND (begins = 0 OR lost IS NOT NULL))");
+	r->made = slots_insert(TextDatumGetCString(r->name), TextDatumGetCString(r->plugin), 0);
 }
 
 /* The IDs of the nodes that keep all data, as a bigint[]. Raises an error if there are none. */
@@ -82,8 +88,9 @@ static void find_missing_node(void *arg)
 
 	execute_query(
 		r, "SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
-		   " AND n.slot = $1 WHERE n.begins IS NULL AND (m.connected OR m.is_self)"
-		   " AND ($2 IS NULL OR m.node_id = ANY ($2)) LIMIT 1");
+		   " AND n.slot = $1 AND n.made = $3 WHERE n.begins IS NULL AND (m.connected OR m.is_self)"
+		   " AND ($2 IS NULL OR m.node_id = ANY ($2))"
+		   " AND EXISTS (SELECT FROM nodedb.slots WHERE name = $1 AND made = $3) LIMIT 1");
 	r->missing = NULL;
 	if (SPI_processed == 0)
 		return;
@@ -102,11 +109,15 @@ static void advance_to_common_start(void *arg)
 	Request *r = arg;
 	bool isnull;
 
-	execute_query(r,
-				  "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
-				  " FROM nodedb.slot_nodes WHERE slot = $1)) WHERE name = $1 RETURNING confirmed");
-	if (SPI_processed > 0)
-		r->begins = (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
+	execute_query(r, "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
+					 " FROM nodedb.slot_nodes WHERE slot = $1 AND made = $3))"
+					 " WHERE name = $1 AND made = $3 RETURNING confirmed");
+	/* Of two concurrent calls, one fails as it does for an existing slot. */
+	if (SPI_processed == 0)
+		ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
+						errmsg("another session has replaced or dropped replication slot \"%s\"",
+							   TextDatumGetCString(r->name))));
+	r->begins = (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
 }
 
 static void wait_for_all_nodes(Request *r)
@@ -216,7 +227,7 @@ static bool lacks_changes(const char *name)
 	ClusterSlot slot;
 
 	slots_find(name, &slot);
-	return slot.begins > slot.confirmed;
+	return slot.is_being_made || slot.begins > slot.confirmed;
 }
 
 /* A node that has joined or was rebuilt would silently start at its own first change. */

@@ -20,6 +20,7 @@ typedef struct ClusterSlot
 	bool known;			/* the slot is cluster-wide */
 	bool uses_barriers; /* it was created in a cluster with several data groups */
 	bool is_here;		/* it is ready on this node */
+	bool is_being_made; /* a local slot with its name has no known start yet */
 	uint64 confirmed;	/* last entry that the consumer confirmed, on any node */
 	uint64 begins;
 } ClusterSlot;
@@ -40,7 +41,7 @@ extern int64 slots_insert(const char *name, const char *plugin, uint64 confirmed
 /* Whether the slot tables exist, which older extension versions lack. Call in a transaction. */
 extern bool slots_exist(void);
 
-/* Look up a slot. This works inside or outside a transaction, also in a walsender. */
+/* Look up a slot's latest state. This works inside or outside a transaction, also in a walsender. */
 extern void slots_find(const char *name, ClusterSlot *slot);
 /* Make a local slot cluster-wide, when its consumer is about to use it for the first time. */
 extern void slots_adopt(const char *name, const char *plugin, uint64 done);
