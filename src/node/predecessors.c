@@ -60,7 +60,7 @@ static bool grow_ring(Predecessors *p)
 
 	if (ring == NULL)
 		return false;
-	for (uint32_t i = 0; i < p->count; i++)
+	for (uint32_t i = 0; i < p->capacity; i++) /* the ring is full */
 		ring[i] = *increase_at(p, i);
 	nd_free(p->ring);
 	p->ring = ring;

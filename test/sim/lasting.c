@@ -215,7 +215,7 @@ static NdNodeId choose_node(Sim *s, const NdNodeId *running, uint32_t count, NdN
 	for (uint32_t i = 0; place < sim_places(s) && i < count; i++)
 		if (host_leads(&s->hosts[running[i]], place))
 			at = i;
-	return running[at] != except ? running[at] : running[(at + 1) % count];
+	return running[at] != except ? running[at] : running[at + 1 < count ? at + 1 : 0];
 }
 
 static uint32_t count_probes(const Sim *s)

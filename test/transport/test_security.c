@@ -33,6 +33,7 @@ typedef struct TestNode
 	TransportTrust trust;
 	uint8_t fingerprint[TRANSPORT_FINGERPRINT_BYTES];
 	uint16_t port;
+	bool answer_ok;
 	char address[32];
 	char files[4][PATH_BYTES]; /* node key, certificate, its key, CA */
 	uint64_t sent;
@@ -45,7 +46,6 @@ typedef struct TestNode
 	unsigned refusals;
 	unsigned answers;
 	unsigned failures;
-	bool answer_ok;
 	char answer[TEXT_BYTES];
 	char refusal[TEXT_BYTES];
 } TestNode;

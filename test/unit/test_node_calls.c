@@ -19,8 +19,8 @@ typedef struct Endpoint
 	uint32_t run_count;
 	CallStatus status; /* of its last call */
 	uint8_t bytes[64]; /* the last reply, or the last message that capture_message() got */
-	size_t len;
 	uint32_t message_count;
+	size_t len;
 } Endpoint;
 
 static Kit *kit;

@@ -98,7 +98,7 @@ static Kit *cluster(const char *zones, uint32_t data_groups)
 /* Neither a configuration nor a leader may change any more. */
 static void assert_stable(Kit *k, NdNodeId at)
 {
-	uint64_t commits[8];
+	uint64_t commits[8] = {0};
 
 	for (NdGroupId g = 0; g <= k->n_groups; g++)
 		commits[g] = kit_status(k, at, g)->raft.commit;

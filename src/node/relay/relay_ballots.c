@@ -297,8 +297,7 @@ void node__relay_take_vote(Node *n, const RelayMessage *m)
 	if (b == NULL && m->number == VOTE_YES && sequencer_find(n->sequencer, m->txn) == NULL &&
 		!MUTANT(RELAY_MARKER_ABANDONED))
 		b = adopt_marker(n, m);
-	part = find_part(b, m->group);
-	if (part == NULL || b->decided != SEQ_OPEN)
+	if (b == NULL || b->decided != SEQ_OPEN || (part = find_part(b, m->group)) == NULL)
 		return;
 	part->voted_yes |= m->number == VOTE_YES;
 	b->has_proof |= m->number == VOTE_YES || m->number == VOTE_NO;

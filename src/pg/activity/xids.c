@@ -189,6 +189,16 @@ static void check_returned_values(Query *query)
 
 /* ---- the statement ---- */
 
+static bool check_node(Node *node, XidPlace *place);
+
+static void check_query(Query *query, XidPlace around)
+{
+	XidPlace inner = xid_place_inside(query, around);
+
+	(void) query_tree_walker(query, check_node, &inner, QTW_IGNORE_JOINALIASES);
+	check_stored_values(query, inner);
+}
+
 static bool check_node(Node *node, XidPlace *place)
 {
 	XidPlace inner;
@@ -198,9 +208,7 @@ static bool check_node(Node *node, XidPlace *place)
 		return false;
 	if (IsA(node, Query))
 	{
-		inner = xid_place_inside((Query *) node, *place);
-		(void) query_tree_walker((Query *) node, check_node, &inner, QTW_IGNORE_JOINALIASES);
-		check_stored_values((Query *) node, inner);
+		check_query((Query *) node, *place);
 		return false;
 	}
 	inner = *place;
@@ -234,7 +242,7 @@ PlannedStmt *xids_plan(Query *query, PlannerCall *call)
 	if (!apply_active && databases_current_is_replicated() && mentions_xid((Node *) query, NULL) &&
 		!rights_are_nodedbs())
 	{
-		(void) check_node((Node *) query, &(XidPlace){0});
+		check_query(query, (XidPlace){0});
 		if (nodedb_scope == SCOPE_SERVER)
 			check_returned_values(query);
 	}

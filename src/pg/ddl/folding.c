@@ -95,11 +95,11 @@ void folding_describe(DdlCommand *c)
 
 static ErrorData *copy_failure(MemoryContext context, const ErrorData *error)
 {
-	ErrorData *copy =
-		MemoryContextAllocZero(context, sizeof(ErrorData) + strlen(error->message) + 1);
+	size_t size = strlen(error->message) + 1;
+	ErrorData *copy = MemoryContextAllocZero(context, sizeof(ErrorData) + size);
 
 	copy->sqlerrcode = error->sqlerrcode;
-	copy->message = strcpy((char *) (copy + 1), error->message);
+	copy->message = memcpy(copy + 1, error->message, size);
 	return copy;
 }
 

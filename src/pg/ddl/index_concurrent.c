@@ -155,9 +155,9 @@ typedef struct Build
 	char *text;		   /* the command, from ddl_index_command() */
 	char *search_path; /* under which its names were looked up */
 	char *role;		   /* who asks; NULL: not known, for a node of version 0.1 does not tell */
-	bool unique;	   /* it is to become unique */
 	char *settings;	   /* an array literal of names and values; NULL: the node's own apply */
 	char *session;	   /* its description; set if `settings` is */
+	bool unique;	   /* it is to become unique */
 	bool is_foreign;   /* in a builder: the session is on another node */
 	/* of the session */
 	char *tablespace; /* if the command names one */

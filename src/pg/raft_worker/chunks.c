@@ -29,13 +29,13 @@
 
 typedef struct Gathered
 {
-	bool used;
-	bool ignored; /* replayed in its turn, whatever comes */
 	BulkClaim claim;
 	uint32 *n_of;	/* pieces by group, max_groups of them; stays for the next one in this place */
 	uint32 n;		/* pieces */
 	uint32 n_early; /* the first so many are early chunks */
 	uint32 n_reported; /* replayed pieces that the origin knows of */
+	bool used;
+	bool ignored;	   /* replayed in its turn, whatever comes */
 	bool postponed;	   /* it gets no bulk applier while all its pieces are early */
 	BulkPiece *pieces; /* BULK_PIECES_MAX of them; stays like n_of */
 } Gathered;

@@ -308,7 +308,7 @@ static void read_port(int port)
 
 		link_port_read(port, LINK_OUT, &record, payload);
 		if (link == NULL && record.kind == LINK_CLOSE)
-			enqueue_record(&find_peer(record.peer)->queue, &record, NULL);
+			enqueue_record(&find_peer(record.peer)->queue, &record, payload);
 		if (link == NULL)
 			continue;
 		if (record.kind == LINK_OPEN)

@@ -98,6 +98,8 @@ static void rebind_relocations(const struct link_map *library, uintptr_t table, 
 {
 	size_t step = has_addends ? sizeof(ElfW(Rela)) : sizeof(ElfW(Rel));
 
+	if (table == 0)
+		return;
 	/* On most architectures, the loader has already added the library's address. */
 	if (table < library->l_addr)
 		table += library->l_addr;

@@ -82,7 +82,7 @@ Datum nodedb_sequence_last_value(PG_FUNCTION_ARGS)
 
 Datum nodedb_get_sequence_data(PG_FUNCTION_ARGS)
 {
-	Oid sequence = PG_GETARG_OID(0);
+	Oid sequence;
 	Datum local;
 	SequencePosition position;
 	TupleDesc desc;
@@ -94,6 +94,7 @@ Datum nodedb_get_sequence_data(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("pg_get_sequence_data() requires PostgreSQL 18 or later")));
 	function_check_original(fcinfo, PG_SEQUENCE_DATA_OID);
+	sequence = PG_GETARG_OID(0);
 	direct_before_read(sequence);
 	local = pg_sequence_data(fcinfo);
 	(void) GetAttributeByNum(DatumGetHeapTupleHeader(local), 1, &hidden);

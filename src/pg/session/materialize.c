@@ -390,8 +390,8 @@ void cluster_snapshot_raise(MaterializeResult result, NdGroupId group)
 typedef struct Asker
 {
 	NdNodeId node;
-	uint64 number; /* of its newest snapshot when it first answered */
 	uint32 pid;	   /* 0: it has not answered */
+	uint64 number; /* of its newest snapshot when it first answered */
 } Asker;
 
 static uint32 list_askers(Asker *askers)
@@ -401,7 +401,8 @@ static uint32 list_askers(Asker *askers)
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
 		if (!nodedb_shared->members[i].witness)
-			askers[count++] = (Asker){nodedb_shared->members[i].node, PG_UINT64_MAX};
+			askers[count++] =
+				(Asker){.node = nodedb_shared->members[i].node, .number = PG_UINT64_MAX};
 	LWLockRelease(nodedb_shared->status_lock);
 	return count;
 }

@@ -330,15 +330,25 @@ static bool needs_real_catalogs(Node *node, Survey *survey)
 
 static bool requires_partitions(Node *node, Query *query);
 
+static bool query_requires_partitions(Query *query)
+{
+	return query != NULL &&
+		   (requires_partitions((Node *) query->jointree, query) ||
+			requires_partitions(query->setOperations, query) ||
+			(query->commandType == CMD_SELECT && query->jointree->fromlist == NIL &&
+			 requires_partitions((Node *) query->targetList, query)));
+}
+
 static bool table_requires_partitions(const RangeTblEntry *table, const Query *query)
 {
 	ListCell *cell;
 
 	foreach (cell, table->rtekind == RTE_CTE && table->ctelevelsup == 0 ? query->cteList : NIL)
 		if (strcmp(lfirst_node(CommonTableExpr, cell)->ctename, table->ctename) == 0)
-			return requires_partitions(lfirst_node(CommonTableExpr, cell)->ctequery, NULL);
+			return query_requires_partitions(
+				(Query *) lfirst_node(CommonTableExpr, cell)->ctequery);
 	return table->relid == InheritsRelationId || table->relid == PartitionedRelationId ||
-		   requires_partitions((Node *) table->subquery, NULL);
+		   query_requires_partitions(table->subquery);
 }
 
 /* This skips all that can also exclude rows, such as NOT, EXCEPT and the rest of an outer join. */
@@ -349,10 +359,7 @@ static bool requires_partitions(Node *node, Query *query)
 	switch (node != NULL ? nodeTag(node) : T_Invalid)
 	{
 		case T_Query:
-			query = (Query *) node;
-			return requires_partitions((Node *) query->jointree, query) ||
-				   requires_partitions(query->setOperations, query) ||
-				   (query->rtable == NIL && requires_partitions((Node *) query->targetList, query));
+			return query_requires_partitions((Query *) node);
 		case T_RangeTblRef:
 			return table_requires_partitions(
 				rt_fetch(((RangeTblRef *) node)->rtindex, query->rtable), query);
@@ -437,10 +444,9 @@ void listing_hide_shards(Query *query)
 		return;
 	}
 	if (session_sees_shards() || !database_has_shards() ||
-		needs_real_catalogs((Node *) query, &(Survey){&found}))
+		query_needs_real_catalogs(query, true, &(Survey){&found}))
 		return;
-	wants_partitions =
-		requires_partitions((Node *) query, NULL) || names_only_partitioned_kinds(&found);
+	wants_partitions = query_requires_partitions(query) || names_only_partitioned_kinds(&found);
 	if (found.is_listing || (found.picks_schemas && !found.picks_relations))
 		catalog_view_apply(query, wants_partitions ? VIEW_OF_PARTITIONS : VIEW_OF_TABLES);
 	else if (found.reads_constraints && !found.tests_constraint_parent && !wants_partitions)

@@ -93,6 +93,14 @@ static char *read_arguments(void)
 				  replace_all(replace_all(words + 2, "'", "'\\''", NULL), "\" \"", "' '", NULL));
 }
 
+/* pg_upgrade and pg_ctl pass these paths through a shell. */
+static bool check_path(const char *path)
+{
+	return strpbrk(path, "\"'`$\\\n\r=") == NULL ||
+		   FAIL("Use a path without quotes, backslashes, \"$\" and \"=\".",
+				"cannot pass \"%s\" to pg_upgrade", path);
+}
+
 bool service_examine(const Upgrade *u)
 {
 	pid_t pid = host_postmaster(".");
@@ -104,13 +112,9 @@ bool service_examine(const Upgrade *u)
 	if (pid == 1)
 		return FAIL("Start the server with pg_ctl in a container that has both versions.",
 					"cannot stop a server that is the main process of its container");
-	/* pg_upgrade and pg_ctl pass these paths through a shell. */
-	for (const char *const *path = WORDS(u->data, u->new_bindir, fact_get("old_bindir"),
-										 fact_get("config_file"), keeps_log ? log : NULL);
-		 *path != NULL; path++)
-		if (strpbrk(*path, "\"'`$\\\n\r=") != NULL)
-			return FAIL("Use a path without quotes, backslashes, \"$\" and \"=\".",
-						"cannot pass \"%s\" to pg_upgrade", *path);
+	if (!check_path(u->data) || !check_path(u->new_bindir) || !check_path(fact_get("old_bindir")) ||
+		!check_path(fact_get("config_file")) || (keeps_log && !check_path(log)))
+		return false;
 	return fact_set("server_log", keeps_log ? log : format("%s/server.log", u->data)) &&
 		   fact_set("arguments", read_arguments()) && examine_debian(u);
 }
