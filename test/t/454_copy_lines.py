@@ -29,8 +29,8 @@ def failure(session, table, path):
     raise AssertionError("COPY has succeeded")
 
 
-def create(table, options=""):
-    return ";".join([f"CREATE TABLE {table} {COLUMNS} {options}",
+def create(table):
+    return ";".join([f"CREATE TABLE {table} {COLUMNS}",
                      *("CREATE " + index.format(table) for index in INDEXES),
                      f"INSERT INTO {table} VALUES (5, 5, 1)"])
 

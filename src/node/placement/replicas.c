@@ -503,13 +503,12 @@ static bool awaits_snapshot(const NodeGroup *g)
 /* A replica without a vote never campaigns, so it remembers a leader that has lost its majority. */
 bool node__has_working_leader(const NodeGroup *g)
 {
-	const RaftConfiguration *c = raft_configuration(g->raft);
+	const RaftMember *own =
+		raft_configuration_find(raft_configuration(g->raft), g->node->config.self);
 
-	for (uint32_t i = 0; i < c->n; i++)
-		if (c->members[i].role == RAFT_VOTER && c->members[i].node == g->node->config.self)
-			return g->leader != 0;
 	return g->leader != 0 &&
-		   (node__reaches_most_voters(g) || g->commit > local_of(g)->reviewed_commit);
+		   ((own != NULL && own->role == RAFT_VOTER) || node__reaches_most_voters(g) ||
+			g->commit > local_of(g)->reviewed_commit);
 }
 
 /* Invariant 7. The survivor of another group's recovery needs that group's old log delivered. */

@@ -23,7 +23,7 @@ typedef struct SharedVersion
 {
 	pg_atomic_uint64 changed;
 	pg_atomic_uint32 covers_startup; /* `changed` includes the changes before the server started */
-	pg_atomic_uint64 overdue;
+	pg_atomic_uint64 overdue;		 /* see schema_version_set_overdue() */
 
 	/* These are TimestampTz, for comparison with the start of a statement. */
 	pg_atomic_uint64 watched_at;
