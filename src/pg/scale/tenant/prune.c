@@ -16,6 +16,8 @@
 #include "tenant.h"
 
 #include "nodedb.h"
+#include "placement.h"
+#include "shard_tree.h"
 #include "util/user_code.h"
 
 #include "access/hash.h"
@@ -421,6 +423,13 @@ static void prune_by_tenant(PlannerInfo *root, RelOptInfo *table, RelOptInfo *fi
 		current->guessed_shard = shards[kept];
 }
 
+/* With several groups, an application's own hash partitions can be placed like shards. */
+static bool counts_as_shard(Oid relid)
+{
+	return placement_groups() > 1 ? nodedb_relid_is_distributed(relid)
+								  : OidIsValid(shard_tree_identify(relid).table);
+}
+
 static void prune_at_first_shard(PlannerInfo *root, Oid relid, RelOptInfo *rel)
 {
 	RelOptInfo *table = root->simple_rel_array[root->append_rel_array[rel->relid]->parent_relid];
@@ -429,7 +438,7 @@ static void prune_at_first_shard(PlannerInfo *root, Oid relid, RelOptInfo *rel)
 
 	if (table->part_scheme == NULL || table->part_scheme->strategy != PARTITION_STRATEGY_HASH ||
 		table->part_scheme->partnatts != 1 || !bms_is_empty(table->all_partrels) ||
-		bms_membership(table->live_parts) != BMS_MULTIPLE || !nodedb_relid_is_distributed(relid))
+		bms_membership(table->live_parts) != BMS_MULTIPLE || !counts_as_shard(relid))
 		return;
 	if (find_tenant(table, &choice))
 		prune_by_tenant(root, table, rel, &choice);

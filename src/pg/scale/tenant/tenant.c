@@ -16,7 +16,7 @@
 #include "initial_pruning.h"
 #include "prune.h"
 
-#include "placement.h"
+#include "shard_tree.h"
 #include "shmem.h"
 #include "util/planted_bugs.h"
 #include "util/user_code.h"
@@ -214,7 +214,7 @@ PlannedStmt *tenant_plan(Query *query, PlannerCall *call)
 	Query *unplanned;
 	PlannedStmt *plan;
 
-	if (nodedb_shared == NULL || placement_groups() <= 1 || !may_scan_shards((Node *) query, NULL))
+	if (nodedb_shared == NULL || !may_scan_shards((Node *) query, NULL) || !shard_tree_may_exist())
 		return tenant_prune_plan(query, call, NULL);
 	unplanned = copyObjectImpl(query);
 	plan = tenant_prune_plan(query, call, &pruning);

@@ -1,0 +1,66 @@
+#!/usr/bin/env python3
+"""Statements that change their tenant lose no rows in a cluster with one data group, the default.
+
+The same table without shards gives the right answers.
+"""
+from harness import equal, fails, fixture, main, setup, test
+
+setup(nodes=1)
+
+SETTING = "current_setting('app.t')::int"
+OWN_ROWS = f"(SELECT sum(v) FROM {{0}} WHERE t = {SETTING} AND id > i)"
+
+
+@fixture
+def tables(c):
+    c.execute(1, f"""
+        CREATE TABLE whole (t int, id int, v int, PRIMARY KEY (t, id));
+        INSERT INTO whole SELECT i % 6, i, i FROM generate_series(1, 60) i;
+        CREATE TABLE sharded (LIKE whole INCLUDING ALL);
+        INSERT INTO sharded TABLE whole;
+        CREATE FUNCTION use(t int) RETURNS text LANGUAGE plpgsql
+            AS $$BEGIN RETURN set_config('app.t', t::text, true); END$$;
+        CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE plpgsql
+            AS $$BEGIN RETURN {SETTING}; END$$""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('sharded', 't', 8)")
+
+
+@test
+def a_statement_that_sets_its_tenant_reads_all_shards(c):
+    with c.connect(1) as session:
+        session.execute("SET app.t = 1")
+        for statement in (
+                f"SELECT use(i), {OWN_ROWS} FROM generate_series(0, 5) i",
+                "SELECT use(4), (SELECT sum(v) FROM {0} WHERE t = tenant())",
+                "WITH chosen AS (SELECT set_config('app.t', '4', true))"
+                f" SELECT (SELECT sum(v) FROM {{0}} WHERE t = {SETTING}) FROM chosen"
+                " WHERE set_config IS NOT NULL",
+                f"UPDATE {{0}} SET v = v + 1 WHERE t = {SETTING} AND (SELECT use(4)) IS NOT NULL"
+                " RETURNING *"):
+            expected = session.execute(statement.format("whole"))
+            assert expected and all(map(all, expected)), expected
+            equal(sorted(session.execute(statement.format("sharded"))), sorted(expected), statement)
+
+
+@test
+def a_cursor_refuses_a_later_tenant(c):
+    with c.connect(1) as session:
+        for value in SETTING, "tenant()":
+            session.execute("BEGIN; SET LOCAL app.t = 1;"
+                            f" DECLARE k CURSOR FOR SELECT * FROM sharded WHERE t = {value};"
+                            " SET LOCAL app.t = 4")
+            fails("55000", session.execute, "FETCH k")
+            session.execute("ROLLBACK")
+
+
+@test
+def own_hash_partitions_are_planned_as_by_postgresql(c):
+    c.execute(1, """
+        CREATE TABLE own (t int) PARTITION BY HASH (t);
+        CREATE TABLE even PARTITION OF own FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+        CREATE TABLE odd PARTITION OF own FOR VALUES WITH (MODULUS 2, REMAINDER 1)""")
+    plan = c.execute(1, f"SET app.t = 1; EXPLAIN SELECT FROM own WHERE t = {SETTING}")
+    assert any("Subplans Removed: 1" in line for line, in plan), plan
+
+
+main()
