@@ -270,7 +270,7 @@ HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb')
 	OR EXISTS (SELECT FROM pg_attribute a WHERE attrelid IN (s.oid, t.oid) AND attnum > 0 AND NOT attisdropped
 			   GROUP BY attname
 			   HAVING count(DISTINCT (attnotnull, attstattarget, attstorage, (
-						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?\d+', '', 'g') FROM pg_attrdef
+						SELECT regexp_replace(adbin, ':(location|list_start|list_end) -?[0-9]+', '', 'g') FROM pg_attrdef
 						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND NOT a.attisdropped
@@ -423,7 +423,7 @@ BEGIN
 	), missed (relation, command) AS (
 		SELECT relation, string_agg(format('%s %s %s;', before_name, shard, after_name), E'\n' ORDER BY shard)
 		FROM difference
-		GROUP BY relation, shard_count, before_name, regexp_replace(after_name, '^(REPLICA IDENTITY).*', '\1')
+		GROUP BY relation, shard_count, before_name, regexp_replace(after_name, '^(REPLICA IDENTITY).*', E'\\1')
 		HAVING count(*) = shard_count
 		UNION ALL
 		-- The table's index got another comment after a rebuild had copied the former one.

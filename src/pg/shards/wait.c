@@ -220,7 +220,7 @@ run(const char *sql, int n, Oid *types, Datum *values, int expected)
 bool
 ddl_shards_have_leftovers(void)
 {
-	run("SELECT FROM pg_catalog.pg_class WHERE relnamespace = 'nodedb'::pg_catalog.regnamespace AND relkind = 'r' AND relname LIKE 'shard\\_build\\_%'", 0, NULL, NULL, SPI_OK_SELECT);
+	run("SELECT FROM pg_catalog.pg_class WHERE relnamespace = 'nodedb'::pg_catalog.regnamespace AND relkind = 'r' AND starts_with(relname, 'shard_build_')", 0, NULL, NULL, SPI_OK_SELECT);
 	return SPI_processed > 0 || (shards_shared->pid == 0 && ddl_shards_files_left());
 }
 

@@ -24,7 +24,7 @@ static bool find_cluster(Server *server, const Options *options, char **cluster)
 					   NO_PARAMETERS, deadline_after(START_SECONDS)) &&
 		   server_value(server,
 						"SELECT substring(nodedb.status()"
-						" FROM '^node [0-9]+ \"[^\\n]*\" of cluster ([0-9a-f]{16}):')"
+						" FROM E'^node [0-9]+ \"[^\\n]*\" of cluster ([0-9a-f]{16}):')"
 						" WHERE coalesce($1::text = current_setting('nodedb.listen'), true)"
 						" AND NOT EXISTS (SELECT FROM nodedb.nodes WHERE is_self AND name <> $2)"
 						" AND NOT EXISTS (SELECT FROM nodedb.ready()"

@@ -277,7 +277,7 @@ static void find_temporary_dependents(void *arg)
 		"SELECT FROM pg_catalog.pg_shdepend d JOIN pg_catalog.pg_database b ON b.oid = d.dbid"
 		" WHERE b.datname = pg_catalog.current_database() AND d.refobjid = $1"
 		" AND d.refclassid = 'pg_catalog.pg_authid'::pg_catalog.regclass"
-		" AND (pg_catalog.pg_identify_object(d.classid, d.objid, 0)).schema LIKE 'pg\\_temp%'",
+		" AND (pg_catalog.pg_identify_object(d.classid, d.objid, 0)).schema ^@ 'pg_temp'",
 		ARGUMENTS(ARGUMENT_OID(d->role)), 1);
 	d->in_session = SPI_processed > 0;
 }
