@@ -13,6 +13,7 @@
  */
 #include "hooks.h"
 
+#include "ddl/extension_update.h"
 #include "ddl/global_index.h"
 #include "ddl/shard_errors.h"
 #include "redirect/redirect.h"
@@ -109,6 +110,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	settings_utility,			/* makes ALTER SYSTEM reach all nodes */
 	claims_utility,				/* checks global keys after COPY and SET CONSTRAINTS */
 	global_index_utility,		/* allows a unique index without the distribution column */
+	extension_owner_utility,	/* gives nodedb's own objects to the bootstrap superuser */
 	earlier_utility,
 };
 

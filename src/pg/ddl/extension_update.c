@@ -1,5 +1,6 @@
 /*
- * extension_update.c: extends ALTER EXTENSION nodedb UPDATE to all replicated databases.
+ * extension_update.c: runs the scripts of the extension nodedb in all replicated databases, and as
+ * the bootstrap superuser.
  *
  * Each database is updated by a replicated transaction of its own. These run before the client's
  * command reserves the schema change key, because each of them needs that key.
@@ -12,9 +13,12 @@
 #include "state/worker/databases_run.h"
 #include "ddl/ddl.h"
 #include "ddl/ddl_internal.h"
+#include "util/rights.h"
 
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "commands/dbcommands.h"
+#include "commands/extension.h"
 #include "miscadmin.h"
 #include "utils/guc.h"
 
@@ -79,4 +83,29 @@ void ddl_extension_update_others(Node *stmt, bool toplevel)
 	for_each_from(cell, databases, 1) delegate_update(lfirst_oid(cell), command);
 	if (!databases_current_is_home())
 		delegate_update(linitial_oid(databases), command);
+}
+
+/* ---- the owner ---- */
+
+static void run_command(void *call)
+{
+	utility_next(call);
+}
+
+/* The event triggers of ALTER EXTENSION itself still run as its caller. */
+static bool creates_own_objects(Node *stmt)
+{
+	if (creating_extension)
+		return CurrentExtensionObject == get_extension_oid("nodedb", true);
+	return IsA(stmt, CreateExtensionStmt) && strcmp(ddl_extension_name(stmt), "nodedb") == 0;
+}
+
+/* nodedb's views and functions need an owner that stays a superuser and is never dropped. */
+void extension_owner_utility(UtilityCall *call)
+{
+	if (creates_own_objects(call->pstmt->utilityStmt) && GetUserId() != BOOTSTRAP_SUPERUSERID &&
+		superuser())
+		rights_in_session(GetSessionUserId(), BOOTSTRAP_SUPERUSERID, 0, run_command, call);
+	else
+		utility_next(call);
 }

@@ -4,7 +4,7 @@
 #ifndef NODEDB_DDL_EXTENSION_UPDATE_H
 #define NODEDB_DDL_EXTENSION_UPDATE_H
 
-#include "nodedb.h"
+#include "hooks.h"
 
 #include "nodes/nodes.h"
 
@@ -13,5 +13,8 @@
  * Call this before anything is reserved. After an error some databases may have been updated.
  */
 extern void ddl_extension_update_others(Node *stmt, bool toplevel);
+
+/* Gives the objects that CREATE or ALTER EXTENSION nodedb makes to the bootstrap superuser. */
+extern UtilityHook extension_owner_utility;
 
 #endif

@@ -8,7 +8,8 @@
  * Invariants:
  * 1. Every drop is caught in the object access hook, including those by CASCADE and DROP OWNED.
  * 2. Nothing is protected on a server that is not a member, so the extension can be dropped there.
- * 3. Changes to ownership, privileges, comments, statistics and tablespaces are not restricted.
+ * 3. Changes to privileges, comments, statistics and tablespaces are not restricted. The extension
+ *    keeps an owner that is a superuser.
  *
  * The hash functions of arrays (arrays/dimensions.c) are also protected while their operator
  * classes exist. PostgreSQL would allow dropping them, which would make the tables unusable.
@@ -19,10 +20,12 @@
 #include "hooks.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "util/catalog_scan.h"
 
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_am.h"
+#include "catalog/pg_authid.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_namespace.h"
 #include "commands/defrem.h"
@@ -30,6 +33,7 @@
 #include "miscadmin.h"
 #include "nodes/value.h"
 #include "parser/parse_func.h"
+#include "utils/acl.h"
 #include "utils/lsyscache.h"
 
 bool ddl_is_member(void)
@@ -180,11 +184,66 @@ static void check_database_command(Node *stmt)
 				protect_database(((AlterDatabaseStmt *) stmt)->dbname);
 }
 
+/* Before release 0.7, the extension belonged to the role that had created it. */
+static bool owns_extension(const RoleSpec *role)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(ExtensionRelationId, ExtensionOidIndexId, Anum_pg_extension_oid,
+							get_extension_oid("nodedb", true));
+	HeapTuple row = systable_getnext(scan);
+	Oid owner = row != NULL ? ((Form_pg_extension) GETSTRUCT(row))->extowner : InvalidOid;
+
+	catalog_scan_end(scan);
+	return OidIsValid(owner) && owner == get_rolespec_oid(role, true);
+}
+
+pg_noreturn static void raise_needs_superuser(const RoleSpec *role, const char *hint)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_OBJECT_IN_USE),
+			 errmsg("the objects of extension nodedb must belong to a superuser"),
+			 errdetail("Role \"%s\" owns them.", get_rolespec_name(role)), errhint("%s", hint)));
+}
+
+/* PostgreSQL 16 and later protect the bootstrap superuser themselves. */
+static void check_demotion(const AlterRoleStmt *stmt)
+{
+	ListCell *lc;
+
+	foreach (lc, stmt->options)
+	{
+		DefElem *option = lfirst(lc);
+
+		if (strcmp(option->defname, "superuser") != 0 || defGetBoolean(option))
+			continue;
+		if (get_rolespec_oid(stmt->role, true) == BOOTSTRAP_SUPERUSERID)
+			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+							errmsg("permission denied to alter role"),
+							errdetail("nodedb runs its own statements as the bootstrap superuser."),
+							errhint("Use NOLOGIN to keep clients from using the role.")));
+		if (owns_extension(stmt->role))
+			raise_needs_superuser(stmt->role,
+								  "Use REASSIGN OWNED to give them to another superuser first.");
+	}
+}
+
+static void check_reassignment(const ReassignOwnedStmt *stmt)
+{
+	ListCell *lc;
+
+	foreach (lc, stmt->roles)
+		if (owns_extension(lfirst(lc)) && !superuser_arg(get_rolespec_oid(stmt->newrole, false)))
+			raise_needs_superuser(lfirst(lc), "Change the owner of the role's other objects one by "
+											  "one, and reassign the rest to a superuser.");
+}
+
 void ddl_keep(Node *stmt)
 {
 	ListCell *lc;
 
 	check_database_command(stmt);
+	if (IsA(stmt, AlterRoleStmt) && superuser())
+		check_demotion((AlterRoleStmt *) stmt);
 	if (!session_in_replicated_database())
 		return;
 	switch (nodeTag(stmt))
@@ -200,6 +259,9 @@ void ddl_keep(Node *stmt)
 				((DropStmt *) stmt)->removeType == OBJECT_ROUTINE)
 				foreach (lc, ((DropStmt *) stmt)->objects)
 					protect_tile_function(((DropStmt *) stmt)->removeType, lfirst(lc));
+			break;
+		case T_ReassignOwnedStmt:
+			check_reassignment((ReassignOwnedStmt *) stmt);
 			break;
 		case T_TruncateStmt:
 			foreach (lc, ((TruncateStmt *) stmt)->relations)
