@@ -336,6 +336,38 @@ def a_slot_that_was_dropped_on_one_node_is_refused_there_in_any_snapshot(c):
 
 
 @test
+def a_slot_is_cluster_wide_before_its_first_stream(c):
+    """With a snapshot, the walsender is in a transaction that cannot write."""
+    empty_load(c)
+    for name, option in ("bare", "NOEXPORT_SNAPSHOT"), ("exported", "EXPORT_SNAPSHOT"):
+        create = f"CREATE_REPLICATION_SLOT {name} LOGICAL test_decoding {option}"
+        with Connection(c.dsn(1) + " replication=database", 60) as consumer:
+            consumer.execute("SET default_transaction_read_only = on")
+            consumer.execute(create)
+        c.execute(3, "INSERT INTO load VALUES (1)")
+        with Connection(c.dsn(2) + " replication=database", 60) as consumer:
+            fails("42710", consumer.execute, create)
+        fails("23505", c.execute, 3, "CALL nodedb.create_slot($1, 'test_decoding')", name)
+        for node in 1, 2:
+            receiver = Receiver(c, node, os.path.join(c.dir, name + str(node)), name)
+            poll("a row", lambda: (node == 1 or c.execute(3, "INSERT INTO load VALUES (2)") == [])
+                 and receiver.rows())
+            wait_for_slots(c, name)
+            receiver.end()
+        c.execute(1, "SELECT nodedb.drop_slot($1)", name)
+
+
+@test
+def a_local_slot_cannot_take_the_place_of_a_cluster_wide_one(c):
+    c.execute(1, "CALL nodedb.create_slot('reset', 'test_decoding')")
+    with paused(c, 2, "slots"):
+        c.execute(2, "SELECT pg_drop_replication_slot('reset')")
+        fails("42710", c.execute, 2,
+              "SELECT pg_create_logical_replication_slot('reset', 'test_decoding')")
+    c.execute(1, "SELECT nodedb.drop_slot('reset')")
+
+
+@test
 def a_canceled_creation_can_be_repeated(c):
     create = "CALL nodedb.create_slot('twice', 'test_decoding')"
     inserted = ("SELECT data FROM pg_logical_slot_peek_changes('twice', NULL, NULL)"

@@ -218,7 +218,11 @@ Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 Datum slots_create_local(PG_FUNCTION_ARGS)
 {
 	if (MyBackendType != B_BG_WORKER)
+	{
+		CheckSlotPermissions();
 		slots_await_earlier_commits();
+		slots_check_new_name(NameStr(*PG_GETARG_NAME(0)));
+	}
 	return pg_create_logical_replication_slot(fcinfo);
 }
 

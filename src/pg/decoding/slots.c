@@ -368,12 +368,18 @@ static void find_own_row(void *arg)
 	row->remains = SPI_processed > 0;
 }
 
-bool slots_remain_here(const char *name)
+/* A slot that is still being dropped counts, because the slot sync worker would drop the new one. */
+void slots_check_new_name(const char *name)
 {
 	Row row = {.name = name};
+	ClusterSlot slot;
 
+	slots_find(name, &slot);
 	run_in_transaction(find_own_row, &row, false);
-	return row.remains;
+	if (slot.known || row.remains)
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("cluster-wide replication slot \"%s\" already exists", name),
+						errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
 }
 
 static void find_entry(void *arg)

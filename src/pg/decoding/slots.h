@@ -43,14 +43,14 @@ extern bool slots_exist(void);
 
 /* Look up a slot's latest state. This works inside or outside a transaction, also in a walsender. */
 extern void slots_find(const char *name, ClusterSlot *slot);
-/* Make a local slot cluster-wide, when its consumer is about to use it for the first time. */
+/* Make a local slot cluster-wide. Its consumer has the entries up to `done`. */
 extern void slots_adopt(const char *name, const char *plugin, uint64 done);
 /* Drop the slot on all nodes. is_gone says that this node has already dropped it. */
 extern void slots_drop(const char *name, bool is_gone);
 /* Whether any connected node still has a slot with this name. */
 extern bool slots_remain(const char *name);
-/* Whether the slot sync worker would take a local slot with this name for its own. */
-extern bool slots_remain_here(const char *name);
+/* Raise an error if a new local slot with this name would be taken for a cluster-wide one. */
+extern void slots_check_new_name(const char *name);
 /* The highest entry that is visible in the transaction's snapshot. */
 extern uint64 slots_entry_of_snapshot(void);
 

@@ -349,31 +349,28 @@ static XLogRecPtr position_of_new_slot(void)
 	return position_of_log(applied_before + 1, POSITION_BEGINNING);
 }
 
-/*
- * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Drop it and
- * raise an error if a cluster-wide slot has the same name, or if the extension is too old.
- * A slot that is still being dropped counts, because the slot sync worker would drop the new one.
- */
-static void check_new_slot(void)
+static void share_slot(void *arg)
 {
-	char *name = pstrdup(my_slot());
-	bool is_too_old = slots_lack_barriers();
-	ClusterSlot slot = {0};
+	const ReplicationSlotPersistentData *slot = arg;
 
-	if (!is_transient_slot() && !IsTransactionState())
-	{
-		slots_find(name, &slot);
-		slot.known = slot.known || slots_remain_here(name);
-	}
-	if (!slot.known && !is_too_old)
-		return;
-	ReplicationSlotRelease();
-	ReplicationSlotDrop(name, true);
-	if (is_too_old)
+	slots_check_new_name(NameStr(slot->name));
+	slots_adopt(NameStr(slot->name), NameStr(slot->plugin), 0);
+}
+
+/* Otherwise another node could create a later slot with this name, whose consumer has a gap. */
+static void share_new_slot(void)
+{
+	ReplicationSlotPersistentData slot = MyReplicationSlot->data;
+
+	if (slots_lack_barriers())
 		slots_refuse_old_version();
-	ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
-					errmsg("cluster-wide replication slot \"%s\" already exists", name),
-					errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));
+	if (is_transient_slot() || RecoveryInProgress())
+		return;
+	/* The transaction of the slot's snapshot cannot commit yet. */
+	if (IsTransactionState())
+		databases_run(MyDatabaseId, share_slot, &slot, sizeof(slot));
+	else
+		share_slot(&slot);
 }
 
 static void refuse_new_slot(void)
@@ -392,12 +389,8 @@ static void refuse_new_slot(void)
 static XLogRecPtr skip_earlier_commits(void)
 {
 	MemoryContext caller = CurrentMemoryContext;
-	bool is_persistent = MyReplicationSlot->data.persistency == RS_PERSISTENT;
 	XLogRecPtr start;
 
-	/* PostgreSQL drops such a slot after an error. */
-	if (is_persistent)
-		MyReplicationSlot->data.persistency = RS_EPHEMERAL;
 	StartTransactionCommand();
 	slots_await_earlier_commits();
 	CommitTransactionCommand();
@@ -405,6 +398,25 @@ static XLogRecPtr skip_earlier_commits(void)
 	start = LogStandbySnapshot();
 	XLogFlush(start);
 	LogicalConfirmReceivedLocation(start);
+	return start;
+}
+
+/*
+ * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Returns its
+ * position if that has changed.
+ */
+static XLogRecPtr complete_new_slot(void)
+{
+	bool is_persistent = MyReplicationSlot->data.persistency == RS_PERSISTENT;
+	XLogRecPtr start = InvalidXLogRecPtr;
+
+	/* PostgreSQL drops such a slot after an error. */
+	if (is_persistent)
+		MyReplicationSlot->data.persistency = RS_EPHEMERAL;
+	if (!IsTransactionState() && !RecoveryInProgress())
+		start = skip_earlier_commits();
+	if (nodedb_stream_positions == POSITIONS_LOG)
+		share_new_slot();
 	if (is_persistent)
 		ReplicationSlotPersist();
 	return start;
@@ -416,14 +428,10 @@ static int put_new_slot(const char *data, size_t len)
 	StringInfoData row;
 	StringInfoData changed;
 	char position[32];
-	XLogRecPtr start = InvalidXLogRecPtr;
+	XLogRecPtr start = complete_new_slot();
 	int n;
 	int result;
 
-	if (nodedb_stream_positions == POSITIONS_LOG)
-		check_new_slot();
-	if (!IsTransactionState() && !RecoveryInProgress())
-		start = skip_earlier_commits();
 	initStringInfo(&row);
 	appendBinaryStringInfo(&row, data, len);
 	pq_beginmessage(&changed, 'D');
