@@ -272,7 +272,8 @@ static void truncate_table(Relation rel)
 bool moves__empty_table(const MoveTask *task, Oid relid)
 {
 	Relation rel = try_table_open(relid, AccessShareLock);
-	bool is_empty = rel == NULL || !has_pages(rel);
+	/* Sharding may have made it a partitioned table since it was listed. */
+	bool is_empty = rel == NULL || !RELKIND_HAS_STORAGE(rel->rd_rel->relkind) || !has_pages(rel);
 
 	if (rel != NULL)
 		table_close(rel, AccessShareLock);
