@@ -86,11 +86,12 @@ def every_option_is_documented(_):
 
 @test
 def check_and_init(c):
-    server = plain_server(c, "restart_after_crash = off")
+    server = plain_server(c, "restart_after_crash = off\nmax_replication_slots = 0")
     nodedb(server, "init", status=1, says="has not loaded nodedb")
     advice = nodedb(server, "check", status=1).stdout
     equal([line for line in advice.splitlines() if not line.startswith("#")],
-          ["shared_preload_libraries = 'pg_stat_statements, nodedb'", "restart_after_crash = 'on'"])
+          ["shared_preload_libraries = 'pg_stat_statements, nodedb'", "restart_after_crash = 'on'",
+           "max_replication_slots = '10'"])
     paste(server, advice)
     nodedb(server, "check", says="Nothing needs to change")
     nodedb(server, "status", status=1, says="not a node of a cluster")

@@ -93,6 +93,8 @@ static const char *const rules[] = {
 		 " ('restart_after_crash', 'A node restarts by itself after it has received a copy.'),"
 		 " ('fsync', 'Without fsync, a power failure can corrupt the tables of this node.')"
 		 ") v (name, why) WHERE NOT current_setting(name)::boolean"),
+	RULE("SELECT 'Copying a node needs a replication slot. This needs a restart.',"
+		 " 'max_replication_slots', '10' WHERE current_setting('max_replication_slots') = '0'"),
 
 	RULE("SELECT format('The %s is %s here, but %s on the member. Install the same release.', what,"
 		 " here ->> key, member ->> key)" NO_SETTING " FROM facts, (VALUES"
