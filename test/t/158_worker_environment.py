@@ -210,6 +210,17 @@ def builders_report_the_limits_of_their_session(c):
 
 
 @test
+def own_queries_may_use_views_that_the_session_may_not(c):
+    with c.connect(1) as session:
+        session.execute("CREATE TABLE restricted (id int)")
+        session.execute("SELECT set_config(name, 'view', false) FROM pg_settings"
+                        " WHERE name = 'restrict_nonsystem_relation_kind'")
+        session.execute("CREATE INDEX CONCURRENTLY ON restricted (id)")
+        equal(session.value("SELECT indisvalid FROM pg_index"
+                            " WHERE indrelid = 'restricted'::regclass"), "t")
+
+
+@test
 def owner_stores_a_role_for_the_database(c):
     c.execute(1, "CREATE ROLE app LOGIN")
     c.execute(1, "CREATE DATABASE shop OWNER app")

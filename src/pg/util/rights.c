@@ -7,6 +7,7 @@
 
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
+#include "jit/jit.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
@@ -35,6 +36,17 @@ static Rights switch_role(Oid role, const char *search_path, int own_statements)
 	return before;
 }
 
+static void ignore_query_settings(void)
+{
+	const char *restricted = GetConfigOption("restrict_nonsystem_relation_kind", true, false);
+
+	if (restricted != NULL && restricted[0] != '\0')
+		setting_save("restrict_nonsystem_relation_kind", "");
+	/* A disabled plan type makes every plan look expensive enough to compile. */
+	if (jit_enabled)
+		setting_save("jit", "off");
+}
+
 Rights rights_of_nodedb(const char *search_path)
 {
 	Rights before = search_path == NULL ? switch_role(BOOTSTRAP_SUPERUSERID, RIGHTS_OWN_PATH,
@@ -42,6 +54,8 @@ Rights rights_of_nodedb(const char *search_path)
 										: switch_role(BOOTSTRAP_SUPERUSERID, search_path, 0);
 
 	setting_save("row_security", "off");
+	if (search_path == NULL)
+		ignore_query_settings();
 	return before;
 }
 
