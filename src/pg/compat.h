@@ -197,6 +197,9 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 /* Of a row of pg_attribute; -1: the default. */
 #define pg_statistics_target(tuple) (((Form_pg_attribute) GETSTRUCT(tuple))->attstattarget)
 #define pg_proposes() ((void) 0)
+/* For old_snapshot_threshold: the snapshot is that old, and any page may have changed since. */
+#define pg_snapshot_time() (OldSnapshotThresholdActive() ? GetSnapshotCurrentTimestamp() : 0)
+#define pg_backdate_snapshot(snapshot, time) ((snapshot)->whenTaken = (time), (snapshot)->lsn = (time) != 0)
 #define pg_create_temporary_slot(name) ReplicationSlotCreate(name, false, RS_TEMPORARY, false)
 /* Where asynchronous commits find the WAL writer's latch, which these versions set too often. */
 #define pg_walwriter_latch() (&ProcGlobal->walwriterLatch)
@@ -209,6 +212,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_create_temporary_slot(name) \
 	ReplicationSlotCreate(name, false, RS_TEMPORARY, false, false, false)
 #define OldSnapshotThresholdActive() false
+#define pg_snapshot_time() 0
+#define pg_backdate_snapshot(snapshot, time) ((void) 0)
 #define pg_is_random_since_17(function) \
 	((function) == F_RANDOM_INT4_INT4 || (function) == F_RANDOM_INT8_INT8 || \
 	 (function) == F_RANDOM_NUMERIC_NUMERIC)

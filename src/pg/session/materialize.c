@@ -320,6 +320,8 @@ static MaterializeResult build_snapshot(const ClusterSnapshot *snapshot,
 			built.xmax = xmax;
 		list_running(&built, commits, count, hidden, &running);
 	}
+	if (first_hidden < count)
+		pg_backdate_snapshot(&built, commits[first_hidden].time);
 	if (first_hidden < count && snapshot->place >= 0 &&
 		!hide_local_writers(&current, built.xmax, commits, count, commits[first_hidden].ticket,
 							&running))

@@ -102,6 +102,7 @@ void snapshot_history_note_commit(uint64 ticket)
 	commit.xid = GetTopTransactionIdIfAny();
 	if (!TransactionIdIsValid(commit.xid))
 		return;
+	commit.time = pg_snapshot_time();
 	commit.next_xid = ReadNextTransactionId();
 	commit.has_subxacts = xactGetCommittedChildren(&children) > 0;
 	for (uint32 i = 0; i < t->n_parts; i++)

@@ -18,10 +18,13 @@
 
 #include "node/snapshots.h"
 
+#include "datatype/timestamp.h"
+
 typedef struct HistoryCommit
 {
 	uint64 ticket;
 	uint64 index;
+	TimestampTz time; /* for old_snapshot_threshold; 0 if that is off */
 	NdGroupId group;
 	TransactionId xid;
 	TransactionId next_xid; /* above the IDs of this and all earlier tickets */
