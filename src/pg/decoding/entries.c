@@ -53,7 +53,8 @@ static Decode decode_xlog;
 static Decode decode_xact;
 static Decode decode_message;
 static Decode decode_standby;
-static HTAB *marked; /* transactions with a mark that have not ended */
+static OutputPluginCallbacks plugin; /* the original ones */
+static HTAB *marked;				 /* transactions with a mark that have not ended */
 
 static struct
 {
@@ -173,6 +174,53 @@ static void prevent_early_sending(LogicalDecodingContext *ctx)
 {
 	if (stream.active && stream.merges)
 		ctx->streaming = false;
+}
+
+static void call_with_log_positions(LogicalDecodingContext *ctx, ReorderBufferTXN *txn,
+									bool commits)
+{
+	XLogRecPtr final_lsn = txn->final_lsn;
+	XLogRecPtr end_lsn = txn->end_lsn;
+
+	txn->final_lsn = entries_commit();
+	txn->end_lsn = position_of_log(stream.current, POSITION_END);
+	PG_TRY();
+	{
+		if (commits)
+			plugin.commit_cb(ctx, txn, txn->final_lsn);
+		else
+			plugin.begin_cb(ctx, txn);
+	}
+	PG_FINALLY();
+	{
+		txn->final_lsn = final_lsn;
+		txn->end_lsn = end_lsn;
+	}
+	PG_END_TRY();
+}
+
+static void begin_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn)
+{
+	call_with_log_positions(ctx, txn, false);
+}
+
+static void commit_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn, XLogRecPtr lsn)
+{
+	call_with_log_positions(ctx, txn, true);
+}
+
+/*
+ * A plugin can print a transaction's LSNs, which its consumer then confirms. Those of pgoutput are
+ * rewritten in its messages instead (walsender.c).
+ */
+static void show_positions_to_plugin(LogicalDecodingContext *ctx)
+{
+	if (!stream.active || ctx->callbacks.begin_cb == begin_in_plugin ||
+		strcmp(NameStr(ctx->slot->data.plugin), "pgoutput") == 0)
+		return;
+	plugin = ctx->callbacks;
+	ctx->callbacks.begin_cb = begin_in_plugin;
+	ctx->callbacks.commit_cb = commit_in_plugin;
 }
 
 static void add_mark(TransactionId xid, const WalMark *mark)
@@ -295,6 +343,7 @@ static void decode_xact_record(LogicalDecodingContext *ctx, XLogRecordBuffer *bu
 {
 	TransactionId xid = XLogRecGetXid(buf->record);
 
+	show_positions_to_plugin(ctx);
 	switch (stream.active ? XLogRecGetInfo(buf->record) & XLOG_XACT_OPMASK : XLOG_XACT_ASSIGNMENT)
 	{
 		case XLOG_XACT_COMMIT:

@@ -31,6 +31,7 @@ PG_FUNCTION_INFO_V1(nodedb_drop_slot);
 
 /* For ../redirect/redirect.c. */
 extern Datum slots_create_local(PG_FUNCTION_ARGS);
+extern Datum slots_advance(PG_FUNCTION_ARGS);
 extern Datum slots_get_changes(PG_FUNCTION_ARGS);
 extern Datum slots_get_binary_changes(PG_FUNCTION_ARGS);
 extern Datum slots_peek_changes(PG_FUNCTION_ARGS);
@@ -226,33 +227,81 @@ Datum slots_create_local(PG_FUNCTION_ARGS)
 	return pg_create_logical_replication_slot(fcinfo);
 }
 
-static bool lacks_changes(const char *name)
+static bool lacks_changes(const ClusterSlot *slot)
 {
+	return slot->is_being_made || slot->begins > slot->confirmed;
+}
+
+/* Looks up the slot that the first argument names. The second one is an LSN or null. */
+static ClusterSlot find_called_slot(FunctionCallInfo fcinfo)
+{
+	XLogRecPtr lsn = PG_ARGISNULL(1) ? InvalidXLogRecPtr : PG_GETARG_LSN(1);
 	ClusterSlot slot;
 
-	slots_find(name, &slot);
-	return slot.is_being_made || slot.begins > slot.confirmed;
+	CheckSlotPermissions();
+	slots_find(PG_ARGISNULL(0) ? "" : NameStr(*PG_GETARG_NAME(0)), &slot);
+	if (slot.known && position_says_node(lsn) && !position_is_of_node(lsn, nodedb_shared->self))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("position %X/%X belongs to another node", LSN_FORMAT_ARGS(lsn)),
+						errdetail("Advancing to it on this node could skip changes."),
+						errhint("Read and advance the slot on the same node.")));
+	return slot;
+}
+
+/* Replace the LSNs in the first column of the result with node positions. */
+static void mark_lsns(ReturnSetInfo *result)
+{
+	MemoryContext caller = MemoryContextSwitchTo(result->econtext->ecxt_per_query_memory);
+	Tuplestorestate *marked = tuplestore_begin_heap(
+		(result->allowedModes & SFRM_Materialize_Random) != 0, false, work_mem);
+	TupleTableSlot *row;
+
+	MemoryContextSwitchTo(caller);
+	row = MakeSingleTupleTableSlot(result->setDesc, &TTSOpsMinimalTuple);
+	while (tuplestore_gettupleslot(result->setResult, true, false, row))
+	{
+		slot_getallattrs(row);
+		row->tts_values[0] =
+			LSNGetDatum(position_of_node(DatumGetLSN(row->tts_values[0]), nodedb_shared->self));
+		tuplestore_putvalues(marked, result->setDesc, row->tts_values, row->tts_isnull);
+	}
+	ExecDropSingleTupleTableSlot(row);
+	tuplestore_end(result->setResult);
+	result->setResult = marked;
 }
 
 /* A node that has joined or was rebuilt would silently start at its own first change. */
 static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 {
-	const char *name = PG_ARGISNULL(0) ? "" : NameStr(*PG_GETARG_NAME(0));
+	ClusterSlot slot = find_called_slot(fcinfo);
+	Datum result;
 
-	CheckSlotPermissions();
-	if (!lacks_changes(name))
-		return read(fcinfo);
-	/* This node may not have applied the end of nodedb.create_slot() yet. */
-	slots_await_earlier_commits();
-	if (lacks_changes(name))
+	if (lacks_changes(&slot))
+	{
+		/* This node may not have applied the end of nodedb.create_slot() yet. */
+		slots_await_earlier_commits();
+		slot = find_called_slot(fcinfo);
+	}
+	if (lacks_changes(&slot))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("replication slot \"%s\" lacks changes on this node", name),
+				 errmsg("replication slot \"%s\" lacks changes on this node",
+						NameStr(*PG_GETARG_NAME(0))),
 				 errdetail("This node has received the slot later than the other nodes, and no "
 						   "streaming consumer has confirmed the earlier changes."),
 				 errhint("Use another node, or create the slot again and resynchronize the "
 						 "consumer.")));
-	return read(fcinfo);
+	result = read(fcinfo);
+	if (slot.known)
+		mark_lsns((ReturnSetInfo *) fcinfo->resultinfo);
+	return result;
+}
+
+Datum slots_advance(PG_FUNCTION_ARGS)
+{
+	if (MyBackendType != B_BG_WORKER)
+		(void) find_called_slot(fcinfo);
+	return pg_replication_slot_advance(fcinfo);
 }
 
 Datum slots_get_changes(PG_FUNCTION_ARGS)

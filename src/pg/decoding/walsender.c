@@ -12,8 +12,10 @@
  * the LSN replaces the position in shared memory, and with log positions it is also confirmed to
  * the slot.
  *
- * Invariant: if the requested position belongs to another node, or this node lacks its changes, the
- * consumer gets an error and never a gap.
+ * Invariants:
+ * 1. If the requested position belongs to another node, or this node lacks its changes, the consumer
+ *    gets an error and never a gap.
+ * 2. With log positions, a plain LSN in a reply never moves the slot past an unsent transaction.
  */
 #include "decoding.h"
 
@@ -44,6 +46,7 @@
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "storage/fd.h"
+#include "storage/ipc.h"
 #include "storage/standby.h"
 #include "tcop/tcopprot.h"
 #include "utils/snapmgr.h"
@@ -58,12 +61,78 @@ static bool is_replicated = false; /* the walsender's database */
 static bool streams = false;
 static Positions positions;	  /* of the stream */
 static uint64 applied_before; /* watermark when this process started */
+
+/* One of the three positions in the consumer's replies. */
+typedef struct Reported
+{
+	uint64 entry;
+	XLogRecPtr lsn; /* its translation, which stays in shared memory until the next reply */
+} Reported;
+
 static struct
 {
-	uint64 written;
-	uint64 flushed;
-	uint64 applied;
-} reported; /* the entries that the consumer has reported */
+	Reported written;
+	Reported flushed;
+	Reported applied;
+} reported;
+static bool stream_merges;
+static ReplicationSlotPersistentData trusted; /* the slot before the latest replies */
+
+/* ---- confirmations with a plain LSN ---- */
+
+static void restore_trusted_slot(void)
+{
+	static bool has_logged = false;
+	ReplicationSlot *slot = MyReplicationSlot;
+
+	if (!has_logged && !position_says_log(slot->data.confirmed_flush))
+		ereport(
+			LOG_SERVER_ONLY,
+			(errmsg("nodedb: ignoring the confirmation of %X/%X for replication slot \"%s\"",
+					LSN_FORMAT_ARGS(slot->data.confirmed_flush), NameStr(slot->data.name)),
+			 errhint(
+				 "The consumer must confirm the positions of the messages that it has received.")));
+	has_logged = true;
+	SpinLockAcquire(&slot->mutex);
+	slot->data.confirmed_flush = trusted.confirmed_flush;
+	slot->data.restart_lsn = trusted.restart_lsn;
+	slot->data.catalog_xmin = slot->effective_catalog_xmin = trusted.catalog_xmin;
+	SpinLockRelease(&slot->mutex);
+	ReplicationSlotMarkDirty();
+	ReplicationSlotSave();
+	ReplicationSlotsComputeRequiredXmin(false);
+	ReplicationSlotsComputeRequiredLSN();
+}
+
+/*
+ * PostgreSQL has applied the replies already. A plain LSN that this stream has not reached may be
+ * another node's. With several data groups, no LSN says which transactions the consumer has.
+ */
+static void undo_untrusted_confirmation(void)
+{
+	XLogRecPtr confirmed = MyReplicationSlot->data.confirmed_flush;
+
+	if (confirmed > trusted.confirmed_flush && (stream_merges || confirmed > MyWalSnd->sentPtr))
+		restore_trusted_slot();
+}
+
+/* The consumer's last reply can arrive together with the end of its connection. */
+static void check_last_reply(int code, Datum arg)
+{
+	if (streams && positions == POSITIONS_LOG && MyReplicationSlot != NULL && code == 0)
+		undo_untrusted_confirmation();
+}
+
+static void watch_confirmations(bool merges)
+{
+	static bool is_registered = false;
+
+	stream_merges = merges;
+	trusted = MyReplicationSlot->data;
+	if (!is_registered)
+		before_shmem_exit(check_last_reply, (Datum) 0);
+	is_registered = true;
+}
 
 /* ---- outgoing positions ---- */
 
@@ -242,6 +311,7 @@ static void begin_in_log(XLogRecPtr position)
 		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
 	done = is_transient_slot() ? position_entry(position) : begin_cluster_slot(position, &merges);
 	entries_begin(done, merges);
+	watch_confirmations(merges);
 	slots_confirm(done, 0);
 	memset(&reported, 0, sizeof(reported));
 }
@@ -349,28 +419,37 @@ static XLogRecPtr position_of_new_slot(void)
 	return position_of_log(applied_before + 1, POSITION_BEGINNING);
 }
 
+typedef struct NewSlot
+{
+	NameData name;
+	NameData plugin;
+	uint64 done; /* the last entry in its snapshot, or 0 */
+} NewSlot;
+
 static void share_slot(void *arg)
 {
-	const ReplicationSlotPersistentData *slot = arg;
+	const NewSlot *slot = arg;
 
 	slots_check_new_name(NameStr(slot->name));
-	slots_adopt(NameStr(slot->name), NameStr(slot->plugin), 0);
+	slots_adopt(NameStr(slot->name), NameStr(slot->plugin), slot->done);
 }
 
 /* Otherwise another node could create a later slot with this name, whose consumer has a gap. */
-static void share_new_slot(void)
+static void share_new_slot(XLogRecPtr start)
 {
-	ReplicationSlotPersistentData slot = MyReplicationSlot->data;
+	NewSlot slot = {MyReplicationSlot->data.name, MyReplicationSlot->data.plugin,
+					position_is_beginning(start) ? 0 : position_entry(start)};
 
-	if (slots_lack_barriers())
-		slots_refuse_old_version();
 	if (is_transient_slot() || RecoveryInProgress())
 		return;
+	/* An error after the commit would drop the only slot that has all changes. */
+	HOLD_CANCEL_INTERRUPTS();
 	/* The transaction of the slot's snapshot cannot commit yet. */
 	if (IsTransactionState())
 		databases_run(MyDatabaseId, share_slot, &slot, sizeof(slot));
 	else
 		share_slot(&slot);
+	RESUME_CANCEL_INTERRUPTS();
 }
 
 static void refuse_new_slot(void)
@@ -416,7 +495,12 @@ static XLogRecPtr complete_new_slot(void)
 	if (!IsTransactionState() && !RecoveryInProgress())
 		start = skip_earlier_commits();
 	if (nodedb_stream_positions == POSITIONS_LOG)
-		share_new_slot();
+	{
+		if (slots_lack_barriers())
+			slots_refuse_old_version();
+		start = position_of_new_slot();
+		share_new_slot(start);
+	}
 	if (is_persistent)
 		ReplicationSlotPersist();
 	return start;
@@ -442,8 +526,6 @@ static int put_new_slot(const char *data, size_t len)
 		int size = (int) pq_getmsgint(&row, 4);
 		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
 
-		if (i == 1 && nodedb_stream_positions == POSITIONS_LOG)
-			start = position_of_new_slot();
 		if (i == 1 && start != InvalidXLogRecPtr)
 		{
 			size = snprintf(position, sizeof(position), "%X/%X", LSN_FORMAT_ARGS(start));
@@ -536,28 +618,32 @@ static void translate_node_reply(void)
  * Translate a reported position into an LSN. The result can advance without a new reply, when later
  * entries contain nothing to send.
  */
-static XLogRecPtr translate_log_position(XLogRecPtr replied, uint64 *entry)
+static XLogRecPtr translate_log_position(XLogRecPtr replied, Reported *last, XLogRecPtr plain_max)
 {
 	XLogRecPtr lsn;
 
 	if (replied == InvalidXLogRecPtr)
 		return replied;
+	if (replied != last->lsn && position_follows_end(replied) && replied - 1 <= entries_progress())
+		replied--;
 	if (position_says_log(replied))
-		*entry = position_entry(replied);
-	*entry = entries_had(*entry);
-	lsn = entries_lsn(*entry);
+		last->entry = position_entry(replied);
+	last->entry = entries_had(last->entry);
+	lsn = entries_lsn(last->entry);
 	/* The entry is older than the map, so the slot stays where it is. */
 	if (lsn == InvalidXLogRecPtr)
 		lsn = MyReplicationSlot->data.confirmed_flush;
-	return position_says_log(replied) ? lsn : Max(lsn, replied);
+	last->lsn = position_says_log(replied) ? lsn : Max(lsn, Min(replied, plain_max));
+	return last->lsn;
 }
 
-/* Only this process changes these fields. */
+/* Only this process changes these fields. A plain LSN confirms only what the slot has accepted. */
 static void translate_log_reply(void)
 {
-	XLogRecPtr write = translate_log_position(MyWalSnd->write, &reported.written);
-	XLogRecPtr flush = translate_log_position(MyWalSnd->flush, &reported.flushed);
-	XLogRecPtr apply = translate_log_position(MyWalSnd->apply, &reported.applied);
+	XLogRecPtr write = translate_log_position(MyWalSnd->write, &reported.written, PG_UINT64_MAX);
+	XLogRecPtr flush = translate_log_position(MyWalSnd->flush, &reported.flushed,
+											  MyReplicationSlot->data.confirmed_flush);
+	XLogRecPtr apply = translate_log_position(MyWalSnd->apply, &reported.applied, PG_UINT64_MAX);
 
 	if (write == MyWalSnd->write && flush == MyWalSnd->flush && apply == MyWalSnd->apply)
 		return;
@@ -569,7 +655,7 @@ static void translate_log_reply(void)
 	SyncRepReleaseWaiters();
 	if (flush > MyReplicationSlot->data.confirmed_flush)
 		LogicalConfirmReceivedLocation(flush);
-	slots_confirm(reported.flushed, entries_sent());
+	slots_confirm(reported.flushed.entry, entries_sent());
 }
 
 /* The walsender calls the next two methods whenever it has checked for replies. */
@@ -579,7 +665,9 @@ static void translate_replies(void)
 		return;
 	if (positions == POSITIONS_LOG)
 	{
+		undo_untrusted_confirmation();
 		translate_log_reply();
+		trusted = MyReplicationSlot->data;
 		entries_request_barrier();
 	}
 	else

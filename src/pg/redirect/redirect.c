@@ -59,7 +59,7 @@ extern Replacement listing_index_definition, listing_partition_tree;
 /* notify/messages.c */
 extern Replacement messages_emit, messages_set_origin;
 /* decoding/functions.c */
-extern Replacement slots_create_local, slots_get_changes, slots_get_binary_changes,
+extern Replacement slots_create_local, slots_advance, slots_get_changes, slots_get_binary_changes,
 	slots_peek_changes, slots_peek_binary_changes;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
@@ -148,6 +148,7 @@ static const Redirection redirections[] = {
 	{F_EMIT_BYTEA_MESSAGE, messages_emit, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, messages_set_origin, SINCE_0_7},
 	{F_PG_CREATE_LOGICAL_REPLICATION_SLOT, slots_create_local, SINCE_0_7},
+	{F_PG_REPLICATION_SLOT_ADVANCE, slots_advance, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_GET_CHANGES, slots_get_changes, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES, slots_get_binary_changes, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_PEEK_CHANGES, slots_peek_changes, SINCE_0_7},

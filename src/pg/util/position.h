@@ -89,6 +89,12 @@ static inline bool position_says_log(XLogRecPtr position)
 	return position % 8 == 7;
 }
 
+/* The protocol tells consumers to report the last byte that they have, plus one. */
+static inline bool position_follows_end(XLogRecPtr position)
+{
+	return position != 0 && position % POSITION_ENTRY == 0;
+}
+
 static inline bool position_is_beginning(XLogRecPtr position)
 {
 	return position_says_log(position) && position % POSITION_ENTRY / 8 == POSITION_BEGINNING;

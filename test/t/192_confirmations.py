@@ -1,0 +1,180 @@
+#!/usr/bin/env python3
+"""Whatever position a consumer confirms or starts from, a cluster-wide slot skips no change."""
+import contextlib
+import ctypes
+import json
+import os
+import re
+import struct
+import subprocess
+
+from harness import equal, fails, fixture, main, poll, setup, skip, test
+from lock_sessions import Load
+from postgres import BIN
+import pq
+
+setup(nodes=2, init_options="data_groups => 2",
+      conf=["wal_level = logical", "nodedb.stream_positions = log", "wal_writer_delay = 10ms"])
+
+COPY_BOTH = 8
+get_copy_data = pq._declare("PQgetCopyData", pq._I, pq._P, ctypes.POINTER(pq._P), pq._I)
+put_copy_data = pq._declare("PQputCopyData", pq._I, pq._P, pq._S, pq._I)
+flush = pq._declare("PQflush", pq._I, pq._P)
+
+
+def number(lsn):
+    high, low = lsn.split("/")
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def ids(texts):
+    found = (re.search(r'id\[integer\]:(\d+)|"columnvalues":\[(\d+)', text) for text in texts)
+    return [int(match[1] or match[2]) for match in found if match]
+
+
+class Stream(pq.Connection):
+    def __init__(self, c, node):
+        super().__init__(c.dsn(node) + " replication=database", 60)
+
+    def start(self, slot, position=0, options=""):
+        self.send("START_REPLICATION SLOT %s LOGICAL %X/%X %s"
+                  % (slot, position >> 32, position % 2 ** 32, options))
+        result = pq._get_result(self._conn)
+        if pq._result_status(result) != COPY_BOTH:
+            self._take(result)
+
+    def read_until(self, last_id):
+        """Return the position and text of each message, up to the commit of that row."""
+        messages, buffer = [], pq._P()
+
+        def is_complete():
+            pq._consume(self._conn)
+            while (size := get_copy_data(self._conn, ctypes.byref(buffer), 1)) > 0:
+                data = ctypes.string_at(buffer, size)
+                pq._freemem(buffer)
+                if data[:1] == b"w":
+                    messages.append((struct.unpack(">Q", data[1:9])[0], data[25:].decode()))
+                    if (messages[-1][1].startswith(("COMMIT", "{"))
+                            and last_id in ids(text for _, text in messages)):
+                        return True
+            return False
+        poll("row %d" % last_id, is_complete, 20)
+        return messages
+
+    def confirm(self, position):
+        reply = b"r" + struct.pack(">QQQQB", position, position, position, 0, 0)
+        put_copy_data(self._conn, reply, len(reply))
+        flush(self._conn)
+
+
+def wait_until_idle(c):
+    poll("idle slots", lambda: not any(
+        c.execute(node, "SELECT FROM pg_replication_slots WHERE active") for node in c))
+
+
+def insert(c, count):
+    return [int(c.value(1, "INSERT INTO t DEFAULT VALUES RETURNING id")) for _ in range(count)]
+
+
+def remaining(c, node, slot, position=0):
+    """The rows that a new stream receives."""
+    wait_until_idle(c)
+    last, = insert(c, 1)
+    with Stream(c, node) as stream:
+        stream.start(slot, position)
+        return ids(text for _, text in stream.read_until(last))[:-1]
+
+
+@contextlib.contextmanager
+def new_slot(c, name, plugin="test_decoding"):
+    c.execute(1, "CALL nodedb.create_slot($1, $2)", name, plugin)
+    yield name
+    c.execute(1, "SELECT nodedb.drop_slot($1)", name)
+
+
+@fixture
+def table(c):
+    c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY)")
+
+
+@test
+def a_plugin_prints_the_positions_of_the_protocol(c):
+    directory = subprocess.check_output([BIN + "/pg_config", "--pkglibdir"], text=True).strip()
+    if not os.path.exists(directory + "/wal2json.so"):
+        skip("wal2json is not installed")
+    for node in c:
+        if c.value(node, "SELECT current_setting('output_plugin_libraries', true)") is not None:
+            c.execute(node, "ALTER SYSTEM SET output_plugin_libraries = test_decoding, wal2json")
+            c.execute(node, "SELECT pg_reload_conf()")
+            poll("the list", lambda: "wal2json" in c.value(node, "SHOW output_plugin_libraries"))
+    with new_slot(c, "json", "wal2json") as slot:
+        rows = insert(c, 6)
+        with Stream(c, 1) as stream:
+            stream.start(slot, options="(\"include-lsn\" '1')")
+            messages = [message for message in stream.read_until(rows[-1]) if ids(message[1:])]
+            printed = [number(json.loads(text)["nextlsn"]) for _, text in messages]
+            stream.confirm(printed[1])
+        equal(printed, [position | 63 for position, _ in messages], "the ends of the entries")
+        equal(remaining(c, 2, slot, printed[1]), rows[2:])
+
+
+@test
+def a_plain_lsn_confirms_nothing(c):
+    for disconnects in False, True:
+        with new_slot(c, "plain_%d" % disconnects) as slot:
+            rows = insert(c, 3)
+            with Stream(c, 2) as stream:
+                stream.start(slot)
+                stream.read_until(rows[-1])
+                stream.confirm(number(c.value(2, "SELECT pg_current_wal_lsn()")) // 64 * 64
+                               + 2 ** 30 + 8)
+                if not disconnects:
+                    rows += insert(c, 1)
+                    stream.read_until(rows[-1])
+            equal(remaining(c, 2, slot), rows)
+
+
+@test
+def the_byte_after_a_position_confirms_that_position(c):
+    with new_slot(c, "next_byte") as slot:
+        rows = insert(c, 4)
+        with Stream(c, 1) as stream:
+            stream.start(slot)
+            position = stream.read_until(rows[1])[-1][0]
+            stream.confirm(position + 1)
+            poll("the confirmation", lambda: int(c.value(
+                2, "SELECT confirmed FROM nodedb.slots WHERE name = $1", slot)) >= position // 64)
+        equal(remaining(c, 2, slot), rows[2:])
+
+
+@test
+def sql_functions_refuse_the_lsn_of_another_node(c):
+    with new_slot(c, "peeked") as slot:
+        def peek():
+            return c.execute(1, "SELECT lsn, data FROM pg_logical_slot_peek_changes($1, NULL, NULL,"
+                             " 'skip-empty-xacts', '1')", slot)
+        rows = insert(c, 3)
+        poll("all rows", lambda: ids(text for _, text in peek()) == rows)
+        lsn = [lsn for lsn, text in peek() if text.startswith("COMMIT")][0]
+        for call in "pg_replication_slot_advance($1, $2)", \
+                "pg_logical_slot_get_changes($1, $2, NULL)":
+            assert "another node" in str(fails("55000", c.execute, 2, "SELECT " + call, slot, lsn))
+        c.execute(1, "SELECT pg_replication_slot_advance($1, $2)", slot, lsn)
+        equal(ids(text for _, text in peek()), rows[1:])
+
+
+@test
+def a_stream_begins_after_the_snapshot_of_its_slot(c):
+    with Load(c, [1, 2], "INSERT INTO t DEFAULT VALUES") as load, Stream(c, 1) as stream:
+        load.advance()
+        stream.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")
+        stream.execute("CREATE_REPLICATION_SLOT copied LOGICAL test_decoding USE_SNAPSHOT")
+        copied = [int(row) for row, in stream.execute("SELECT id FROM t")]
+        stream.execute("COMMIT")
+        load.advance()
+    expected = [int(row) for row, in c.execute(1, "SELECT id FROM t ORDER BY id")]
+    equal(sorted(copied + remaining(c, 1, "copied")), expected)
+    c.execute(1, "SELECT nodedb.drop_slot('copied')")
+
+
+main()
