@@ -221,13 +221,18 @@ typedef enum CheckTime
 	CHECK_ALL /* deferred keys too */
 } CheckTime;
 
-/* The searches for some claims. For each claim, `owners` has its search and `numbers` its value. */
+typedef struct BatchItem
+{
+	Claim claim;
+	KeySearch *search;
+	int number; /* of its value in that search */
+} BatchItem;
+
+/* The searches for some claims. */
 typedef struct Batch
 {
 	List *searches;
-	List *owners;
-	List *numbers;
-	List *claims;
+	List *items;
 	uint64 start; /* the position of the first claim */
 	CheckTime time;
 } Batch;
@@ -258,41 +263,44 @@ static Batch read_batch(uint64 *position)
 	while ((value = claim_log_next(bytes, &claim)) != NULL)
 	{
 		KeySearch *search = search_for_index(&batch, claim.index);
+		BatchItem *item;
 
 		if (search == NULL)
 			continue;
 		add_serialized_value(search, value);
-		batch.owners = lappend(batch.owners, search);
-		batch.numbers = lappend_int(batch.numbers, search->count++);
-		batch.claims = lappend(batch.claims, memcpy(palloc(sizeof(claim)), &claim, sizeof(claim)));
+		item = palloc(sizeof(BatchItem));
+		*item = (BatchItem){claim, search, search->count++};
+		batch.items = lappend(batch.items, item);
 	}
 	return batch;
 }
 
-/* Returns the first claim that violates its key now, or -1. */
-static int search_batch(const Batch *batch, uint64 required)
+/* Returns the first claim that violates its key now, or NULL. */
+static const BatchItem *search_batch(const Batch *batch, uint64 required)
 {
 	uint64 base = key_search_newest(batch->searches, required);
+	ListCell *cell;
 
 	if (state.first_ms == 0 || base < state.base)
 		state.base = base;
 	if (state.first_ms == 0)
 		state.first_ms = monotonic_ms();
-	for (int i = 0; i < list_length(batch->owners); i++)
+	foreach (cell, batch->items)
 	{
-		const KeySearch *search = list_nth(batch->owners, i);
+		const BatchItem *item = lfirst(cell);
+		const KeySearch *search = item->search;
 
-		if (search->hits[list_nth_int(batch->numbers, i)].count < 2)
+		if (search->hits[item->number].count < 2)
 			continue;
 		if (batch->time == CHECK_ALL || !key_timing_is_deferred(search->key))
 		{
 			if (batch->time != CHECK_EARLY || !search->key->is_deferrable)
-				return i;
+				return item;
 			state.has_postponed = true;
 		}
 		state.has_duplicates = true;
 	}
-	return -1;
+	return NULL;
 }
 
 static void await_bulk_removals(const KeySearch *search)
@@ -329,24 +337,22 @@ static uint64 find_rejected_line(const Claim *failed, uint64 from)
 
 static void check_batch(const Batch *batch, uint64 required)
 {
-	KeySearch *search;
+	const BatchItem *first;
 	ListCell *cell;
-	int first;
 
-	if (search_batch(batch, required) < 0)
+	if (search_batch(batch, required) == NULL)
 		return;
 	foreach (cell, batch->searches)
 		await_bulk_removals(lfirst(cell));
 	/* Without its lock, the other row may be one whose removal the client already knows of. */
 	read_know(PLACEMENT_DEFAULT);
 	first = search_batch(batch, commit_base(PLACEMENT_DEFAULT));
-	if (first < 0)
+	if (first == NULL)
 		return;
-	search = list_nth(batch->owners, first);
-	check_duplicate_is_visible(search, list_nth_int(batch->numbers, first));
-	if (!search->key->is_deferrable)
-		state.rejected_line = find_rejected_line(list_nth(batch->claims, first), batch->start);
-	raise_duplicate(search, list_nth_int(batch->numbers, first));
+	check_duplicate_is_visible(first->search, first->number);
+	if (!first->search->key->is_deferrable)
+		state.rejected_line = find_rejected_line(&first->claim, batch->start);
+	raise_duplicate(first->search, first->number);
 }
 
 static void check_claims(uint64 from, CheckTime time)
