@@ -5,6 +5,7 @@ import ctypes
 import json
 import os
 import re
+import signal
 import struct
 import subprocess
 
@@ -97,8 +98,7 @@ def table(c):
     c.execute(1, "CREATE TABLE t (id serial PRIMARY KEY)")
 
 
-@test
-def a_plugin_prints_the_positions_of_the_protocol(c):
+def need_wal2json(c):
     directory = subprocess.check_output([BIN + "/pg_config", "--pkglibdir"], text=True).strip()
     if not os.path.exists(directory + "/wal2json.so"):
         skip("wal2json is not installed")
@@ -107,6 +107,18 @@ def a_plugin_prints_the_positions_of_the_protocol(c):
             c.execute(node, "ALTER SYSTEM SET output_plugin_libraries = test_decoding, wal2json")
             c.execute(node, "SELECT pg_reload_conf()")
             poll("the list", lambda: "wal2json" in c.value(node, "SHOW output_plugin_libraries"))
+
+
+@test
+def a_plugin_prints_the_positions_of_the_protocol(c):
+    need_wal2json(c)
+    with new_slot(c, "json", "wal2json") as slot:
+        insert(c, 1)
+        lsn = poll("a change", lambda: c.value(
+            1, "SELECT max(data::json ->> 'nextlsn')"
+            " FROM pg_logical_slot_peek_changes($1, NULL, NULL, 'include-lsn', '1')", slot))
+        assert "another node" in str(fails(
+            "55000", c.execute, 2, "SELECT pg_replication_slot_advance($1, $2)", slot, lsn))
     with new_slot(c, "json", "wal2json") as slot:
         rows = insert(c, 6)
         with Stream(c, 1) as stream:
@@ -164,16 +176,59 @@ def sql_functions_refuse_the_lsn_of_another_node(c):
 
 
 @test
+def a_confirmation_counts_although_the_connection_ends_with_it(c):
+    with new_slot(c, "last_word") as slot:
+        row, = insert(c, 1)
+        with Stream(c, 1) as stream:
+            stream.start(slot)
+            position = stream.read_until(row)[-1][0]
+            pid = int(c.value(1, "SELECT active_pid FROM pg_replication_slots"
+                              " WHERE slot_name = $1", slot))
+            os.kill(pid, signal.SIGSTOP)
+            stream.confirm(position)
+        os.kill(pid, signal.SIGCONT)
+        poll("the confirmation", lambda: int(c.value(
+            2, "SELECT confirmed FROM nodedb.slots WHERE name = $1", slot)) >= position // 64, 20)
+
+
+@test
+def a_stream_that_follows_sql_reads_can_fail_over(c):
+    """The SQL function stops inside a batch, whose order is not that of the commits."""
+    c.execute(1, "CREATE TABLE second (LIKE t INCLUDING ALL)")
+    c.execute(1, "SELECT nodedb.place_table('second', 2)")
+    with new_slot(c, "mixed") as slot:
+        rows = [int(c.value(1, f"INSERT INTO {name} DEFAULT VALUES RETURNING id"))
+                for name in ["second"] * 3 + ["t"] * 3 + ["second"] * 3]
+        received = []
+
+        def read_one():
+            received.extend(ids(text for text, in c.execute(
+                1, "SELECT data FROM pg_logical_slot_get_changes($1, NULL, 1)", slot)))
+            return len(received) == 3
+        poll("three rows", read_one)
+        with Stream(c, 1) as stream:
+            stream.start(slot)
+            messages = stream.read_until(rows[3])
+        received += ids(text for _, text in messages)
+        equal(set(received + remaining(c, 2, slot, messages[-1][0])), set(rows))
+
+
+@test
 def a_stream_begins_after_the_snapshot_of_its_slot(c):
-    with Load(c, [1, 2], "INSERT INTO t DEFAULT VALUES") as load, Stream(c, 1) as stream:
-        load.advance()
-        stream.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")
-        stream.execute("CREATE_REPLICATION_SLOT copied LOGICAL test_decoding USE_SNAPSHOT")
-        copied = [int(row) for row, in stream.execute("SELECT id FROM t")]
-        stream.execute("COMMIT")
-        load.advance()
-    expected = [int(row) for row, in c.execute(1, "SELECT id FROM t ORDER BY id")]
-    equal(sorted(copied + remaining(c, 1, "copied")), expected)
+    for kind in "", "TEMPORARY":
+        with Stream(c, 1) as stream:
+            with Load(c, [1, 2], "INSERT INTO t DEFAULT VALUES") as load:
+                load.advance()
+                stream.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")
+                stream.execute(f"CREATE_REPLICATION_SLOT copied{kind} {kind}"
+                               " LOGICAL test_decoding USE_SNAPSHOT")
+                rows = [int(row) for row, in stream.execute("SELECT id FROM t")]
+                stream.execute("COMMIT")
+                load.advance()
+            last, = insert(c, 1)
+            stream.start("copied" + kind)
+            rows += ids(text for _, text in stream.read_until(last))
+        equal(sorted(rows), [int(row) for row, in c.execute(1, "SELECT id FROM t ORDER BY id")])
     c.execute(1, "SELECT nodedb.drop_slot('copied')")
 
 

@@ -15,6 +15,8 @@
  *    WAL position or was received by the consumer before this stream.
  * 3. A transaction without a mark is node-local. It is not streamed, because no other node could
  *    stream it.
+ * 4. After SQL functions have moved a slot, its first batch may be incomplete, and so has no valid
+ *    numbers. Its transactions repeat the stream's start position, which confirms none of them.
  */
 #include "entries.h"
 
@@ -54,17 +56,20 @@ static Decode decode_xact;
 static Decode decode_message;
 static Decode decode_standby;
 static OutputPluginCallbacks plugin; /* the original ones */
+static bool shows_node_positions;	 /* during a call of an SQL function */
 static HTAB *marked;				 /* transactions with a mark that have not ended */
 
 static struct
 {
 	bool active;
-	bool merges;	/* it uses barriers */
-	uint64 done;	/* last entry received before this stream */
-	uint64 last;	/* invariant 2 */
-	uint64 sent;	/* last entry that had changes to send */
-	uint64 current; /* entry being sent, or 0 */
-	XLogRecPtr end; /* end of its commit record */
+	bool merges;				 /* it uses barriers */
+	bool is_in_incomplete_batch; /* invariant 4 */
+	uint64 barrier_number;		 /* of the batch that is being sent */
+	uint64 done;				 /* last entry received before this stream */
+	uint64 last;				 /* invariant 2 */
+	uint64 sent;				 /* last entry that had changes to send */
+	uint64 current;				 /* entry being sent, or 0 */
+	XLogRecPtr end;				 /* end of its commit record */
 	XLogRecPtr change;
 	int changes;
 	int messages;
@@ -74,7 +79,8 @@ static struct
 
 XLogRecPtr entries_lsn(uint64 entry)
 {
-	if (entry >= stream.last && merge_first_lsn() == InvalidXLogRecPtr)
+	if (entry >= stream.last && merge_first_lsn() == InvalidXLogRecPtr &&
+		!stream.is_in_incomplete_batch)
 		return MyWalSnd->sentPtr;
 	return lsn_map_find(&stream.lsn_map, entry);
 }
@@ -176,14 +182,15 @@ static void prevent_early_sending(LogicalDecodingContext *ctx)
 		ctx->streaming = false;
 }
 
-static void call_with_log_positions(LogicalDecodingContext *ctx, ReorderBufferTXN *txn,
-									bool commits)
+static void call_with_positions(LogicalDecodingContext *ctx, ReorderBufferTXN *txn, bool commits)
 {
 	XLogRecPtr final_lsn = txn->final_lsn;
 	XLogRecPtr end_lsn = txn->end_lsn;
 
-	txn->final_lsn = entries_commit();
-	txn->end_lsn = position_of_log(stream.current, POSITION_END);
+	txn->final_lsn =
+		shows_node_positions ? position_of_node(final_lsn, nodedb_shared->self) : entries_commit();
+	txn->end_lsn = shows_node_positions ? position_of_node(end_lsn, nodedb_shared->self)
+										: position_of_log(stream.current, POSITION_END);
 	PG_TRY();
 	{
 		if (commits)
@@ -201,22 +208,24 @@ static void call_with_log_positions(LogicalDecodingContext *ctx, ReorderBufferTX
 
 static void begin_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn)
 {
-	call_with_log_positions(ctx, txn, false);
+	call_with_positions(ctx, txn, false);
 }
 
 static void commit_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn, XLogRecPtr lsn)
 {
-	call_with_log_positions(ctx, txn, true);
+	call_with_positions(ctx, txn, true);
 }
 
 /*
- * A plugin can print a transaction's LSNs, which its consumer then confirms. Those of pgoutput are
- * rewritten in its messages instead (walsender.c).
+ * A plugin can print a transaction's LSNs, which its consumer then confirms. In a stream, those of
+ * pgoutput are rewritten in its messages instead (walsender.c).
  */
 static void show_positions_to_plugin(LogicalDecodingContext *ctx)
 {
-	if (!stream.active || ctx->callbacks.begin_cb == begin_in_plugin ||
-		strcmp(NameStr(ctx->slot->data.plugin), "pgoutput") == 0)
+	bool is_wanted = shows_node_positions ||
+					 (stream.active && strcmp(NameStr(ctx->slot->data.plugin), "pgoutput") != 0);
+
+	if (!is_wanted || ctx->callbacks.begin_cb == begin_in_plugin)
 		return;
 	plugin = ctx->callbacks;
 	ctx->callbacks.begin_cb = begin_in_plugin;
@@ -306,6 +315,11 @@ static void send_held(HeldTransaction *held, uint64 entry, LogicalDecodingContex
 {
 	bool sends = entry > stream.done;
 
+	if (stream.is_in_incomplete_batch && entry < stream.barrier_number)
+	{
+		sends = stream.barrier_number > stream.done;
+		entry = stream.done;
+	}
 	if (sends)
 		begin_entry(entry, merge_first_lsn(), buf);
 	merge_replay(held, sends, ctx, buf);
@@ -335,7 +349,9 @@ static void decode_commit_of_several_groups(LogicalDecodingContext *ctx, XLogRec
 		return;
 	for (int i = 0; i < transaction->count; i++)
 		barrier_number += transaction->marks[i].index;
+	stream.barrier_number = barrier_number;
 	merge_release(ctx, buf, barrier_number, send_held);
+	stream.is_in_incomplete_batch = false;
 	lsn_map_note(&stream.lsn_map, barrier_number, buf->endptr);
 }
 
@@ -415,10 +431,32 @@ void entries_begin(uint64 done, bool merges)
 	memset(&stream, 0, sizeof(stream));
 	stream.done = stream.last = done;
 	stream.merges = merges;
+	stream.is_in_incomplete_batch =
+		merges && position_says_node(MyReplicationSlot->data.confirmed_flush);
 	stream.active = true;
 }
 
 void entries_end(void)
 {
 	stream.active = false;
+}
+
+Datum entries_read_with_node_positions(PGFunction read, FunctionCallInfo fcinfo)
+{
+	volatile Datum result = (Datum) 0;
+
+	if (marked == NULL)
+		install_decode_wrappers();
+	entries_end(); /* a walsender can run SQL after its stream */
+	shows_node_positions = true;
+	PG_TRY();
+	{
+		result = read(fcinfo);
+	}
+	PG_FINALLY();
+	{
+		shows_node_positions = false;
+	}
+	PG_END_TRY();
+	return result;
 }

@@ -8,6 +8,7 @@
 #include "nodedb.h"
 
 #include "access/xlogdefs.h"
+#include "fmgr.h"
 
 /*
  * Start a stream after entry `done`. Earlier and node-local transactions are skipped. `merges` is
@@ -15,6 +16,8 @@
  */
 extern void entries_begin(uint64 done, bool merges);
 extern void entries_end(void);
+/* Call an SQL function that reads a slot, whose plugin then sees node positions instead of LSNs. */
+extern Datum entries_read_with_node_positions(PGFunction read, FunctionCallInfo fcinfo);
 /* Ask for a barrier if transactions are waiting for one. Call this regularly. */
 extern void entries_request_barrier(void);
 

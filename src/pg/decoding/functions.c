@@ -3,10 +3,12 @@
  */
 #include "slots.h"
 
+#include "entries.h"
 #include "internal.h"
 #include "plugin.h"
 #include "state/replica/replicas.h"
 #include "state/replica/whole_node.h"
+#include "state/worker/workers.h"
 #include "util/latch_sleep.h"
 #include "util/position.h"
 #include "shmem.h"
@@ -270,6 +272,23 @@ static void mark_lsns(ReturnSetInfo *result)
 	result->setResult = marked;
 }
 
+/* A slot whose position is a node position may stand inside a batch (entries.c, invariant 4). */
+static void mark_slot_as_moved(FunctionCallInfo fcinfo)
+{
+	ReplicationSlot *slot = SearchNamedReplicationSlot(NameStr(*PG_GETARG_NAME(0)), true);
+
+	if (slot == NULL)
+		return;
+	SpinLockAcquire(&slot->mutex);
+	if (slot->active_pid == 0 && !position_says_node(slot->data.confirmed_flush))
+	{
+		slot->data.confirmed_flush =
+			position_of_node(slot->data.confirmed_flush, nodedb_shared->self);
+		slot->dirty = slot->just_dirtied = true;
+	}
+	SpinLockRelease(&slot->mutex);
+}
+
 /* A node that has joined or was rebuilt would silently start at its own first change. */
 static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 {
@@ -291,17 +310,25 @@ static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 						   "streaming consumer has confirmed the earlier changes."),
 				 errhint("Use another node, or create the slot again and resynchronize the "
 						 "consumer.")));
-	result = read(fcinfo);
-	if (slot.known)
-		mark_lsns((ReturnSetInfo *) fcinfo->resultinfo);
+	if (!slot.known)
+		return read(fcinfo);
+	result = entries_read_with_node_positions(read, fcinfo);
+	if (slot.uses_barriers &&
+		(read == pg_logical_slot_get_changes || read == pg_logical_slot_get_binary_changes))
+		mark_slot_as_moved(fcinfo);
+	mark_lsns((ReturnSetInfo *) fcinfo->resultinfo);
 	return result;
 }
 
 Datum slots_advance(PG_FUNCTION_ARGS)
 {
-	if (MyBackendType != B_BG_WORKER)
-		(void) find_called_slot(fcinfo);
-	return pg_replication_slot_advance(fcinfo);
+	bool uses_barriers =
+		worker_own_kind() != WORKER_SLOTS && find_called_slot(fcinfo).uses_barriers;
+	Datum result = pg_replication_slot_advance(fcinfo);
+
+	if (uses_barriers)
+		mark_slot_as_moved(fcinfo);
+	return result;
 }
 
 Datum slots_get_changes(PG_FUNCTION_ARGS)

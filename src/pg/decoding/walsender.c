@@ -75,6 +75,15 @@ static struct
 	Reported flushed;
 	Reported applied;
 } reported;
+
+typedef struct NewSlot
+{
+	NameData name;
+	NameData plugin;
+	uint64 done; /* the last entry in its snapshot, or 0 */
+} NewSlot;
+
+static NewSlot last_created;
 static bool stream_merges;
 static ReplicationSlotPersistentData trusted; /* the slot before the latest replies */
 
@@ -116,12 +125,7 @@ static void undo_untrusted_confirmation(void)
 		restore_trusted_slot();
 }
 
-/* The consumer's last reply can arrive together with the end of its connection. */
-static void check_last_reply(int code, Datum arg)
-{
-	if (streams && positions == POSITIONS_LOG && MyReplicationSlot != NULL && code == 0)
-		undo_untrusted_confirmation();
-}
+static void check_last_reply(int code, Datum arg);
 
 static void watch_confirmations(bool merges)
 {
@@ -310,6 +314,8 @@ static void begin_in_log(XLogRecPtr position)
 	if (position != InvalidXLogRecPtr && !position_says_log(position))
 		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
 	done = is_transient_slot() ? position_entry(position) : begin_cluster_slot(position, &merges);
+	if (is_transient_slot() && strcmp(NameStr(last_created.name), my_slot()) == 0)
+		done = Max(done, last_created.done);
 	entries_begin(done, merges);
 	watch_confirmations(merges);
 	slots_confirm(done, 0);
@@ -419,13 +425,6 @@ static XLogRecPtr position_of_new_slot(void)
 	return position_of_log(applied_before + 1, POSITION_BEGINNING);
 }
 
-typedef struct NewSlot
-{
-	NameData name;
-	NameData plugin;
-	uint64 done; /* the last entry in its snapshot, or 0 */
-} NewSlot;
-
 static void share_slot(void *arg)
 {
 	const NewSlot *slot = arg;
@@ -440,6 +439,7 @@ static void share_new_slot(XLogRecPtr start)
 	NewSlot slot = {MyReplicationSlot->data.name, MyReplicationSlot->data.plugin,
 					position_is_beginning(start) ? 0 : position_entry(start)};
 
+	last_created = slot;
 	if (is_transient_slot() || RecoveryInProgress())
 		return;
 	/* An error after the commit would drop the only slot that has all changes. */
@@ -672,6 +672,13 @@ static void translate_replies(void)
 	}
 	else
 		translate_node_reply();
+}
+
+/* The consumer's last reply can arrive together with the end of its connection. */
+static void check_last_reply(int code, Datum arg)
+{
+	if (code == 0)
+		translate_replies();
 }
 
 static int flush_if_writable(void)
