@@ -214,6 +214,24 @@ def a_stream_that_follows_sql_reads_can_fail_over(c):
 
 
 @test
+def sql_functions_cannot_skip_part_of_a_stream(c):
+    """They show the transactions in another order, so the skipped part would be another one."""
+    with new_slot(c, "streamed") as slot:
+        rows = insert(c, 2)
+        equal(remaining(c, 1, slot), rows)
+        wait_until_idle(c)
+        lsn = c.value(1, "SELECT min(lsn) FROM pg_logical_slot_peek_changes($1, NULL, NULL)"
+                      " WHERE data LIKE 'COMMIT%'", slot)
+        for call in (f"pg_replication_slot_advance($1, '{lsn}')",
+                     f"pg_logical_slot_get_changes($1, '{lsn}', NULL)",
+                     "pg_logical_slot_get_changes($1, NULL, 1)"):
+            assert "SKIP" in fails("55000", c.execute, 1, "SELECT " + call, slot).hint
+        c.execute(1, "SELECT pg_replication_slot_advance($1, pg_current_wal_lsn())", slot)
+        rows = insert(c, 2)
+        equal(remaining(c, 1, slot), rows)
+
+
+@test
 def a_stream_begins_after_the_snapshot_of_its_slot(c):
     for kind in "", "TEMPORARY":
         with Stream(c, 1) as stream:

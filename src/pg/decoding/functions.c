@@ -272,6 +272,24 @@ static void mark_lsns(ReturnSetInfo *result)
 	result->setResult = marked;
 }
 
+/* The second argument is an LSN, and the third one, if there is one, a number of changes. */
+static void refuse_partial_skip(FunctionCallInfo fcinfo)
+{
+	const char *name = NameStr(*PG_GETARG_NAME(0));
+	bool is_partial = (!PG_ARGISNULL(1) && position_says_node(PG_GETARG_LSN(1))) ||
+					  (PG_NARGS() > 2 && !PG_ARGISNULL(2));
+
+	if (is_partial && slots_has_streamed(name))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+			 errmsg("cannot skip part of the stream of replication slot \"%s\"", name),
+			 errdetail("With several data groups, its consumer receives the transactions in "
+					   "another order than this function."),
+			 errhint(
+				 "Use ALTER SUBSCRIPTION ... SKIP, or start the consumer at a later position.")));
+}
+
 /* A slot whose position is a node position may stand inside a batch (entries.c, invariant 4). */
 static void mark_slot_as_moved(FunctionCallInfo fcinfo)
 {
@@ -292,6 +310,8 @@ static void mark_slot_as_moved(FunctionCallInfo fcinfo)
 /* A node that has joined or was rebuilt would silently start at its own first change. */
 static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 {
+	bool consumes =
+		read == pg_logical_slot_get_changes || read == pg_logical_slot_get_binary_changes;
 	ClusterSlot slot = find_called_slot(fcinfo);
 	Datum result;
 
@@ -312,9 +332,10 @@ static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 						 "consumer.")));
 	if (!slot.known)
 		return read(fcinfo);
+	if (slot.uses_barriers && consumes)
+		refuse_partial_skip(fcinfo);
 	result = entries_read_with_node_positions(read, fcinfo);
-	if (slot.uses_barriers &&
-		(read == pg_logical_slot_get_changes || read == pg_logical_slot_get_binary_changes))
+	if (slot.uses_barriers && consumes)
 		mark_slot_as_moved(fcinfo);
 	mark_lsns((ReturnSetInfo *) fcinfo->resultinfo);
 	return result;
@@ -324,8 +345,11 @@ Datum slots_advance(PG_FUNCTION_ARGS)
 {
 	bool uses_barriers =
 		worker_own_kind() != WORKER_SLOTS && find_called_slot(fcinfo).uses_barriers;
-	Datum result = pg_replication_slot_advance(fcinfo);
+	Datum result;
 
+	if (uses_barriers)
+		refuse_partial_skip(fcinfo);
+	result = pg_replication_slot_advance(fcinfo);
 	if (uses_barriers)
 		mark_slot_as_moved(fcinfo);
 	return result;

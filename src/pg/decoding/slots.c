@@ -16,11 +16,14 @@
 #include "state/commit/wal_mark.h"
 #include "transaction_end.h"
 
+#include <unistd.h>
+
 #include "access/xact.h"
 #include "access/xlog.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
+#include "storage/fd.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/builtins.h"
@@ -94,6 +97,37 @@ bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent)
 	}
 	SpinLockRelease(&shared->lock);
 	return found;
+}
+
+/* ---- the mark of a slot that has streamed ---- */
+
+/* PostgreSQL ignores other files in a slot's directory, and removes them with the slot. */
+static char *stream_mark_path(const char *name)
+{
+	return psprintf("pg_replslot/%s/nodedb_streamed", name);
+}
+
+bool slots_has_streamed(const char *name)
+{
+	return access(stream_mark_path(name), F_OK) == 0;
+}
+
+void slots_mark_as_streamed(const char *name)
+{
+	int file;
+
+	if (slots_has_streamed(name))
+		return;
+	file = OpenTransientFile(stream_mark_path(name), O_WRONLY | O_CREAT | PG_BINARY);
+	/* A full disk must not stop the consumer, whose progress frees WAL. */
+	if (file < 0)
+	{
+		ereport(LOG, (errcode_for_file_access(),
+					  errmsg("could not create file \"%s\": %m", stream_mark_path(name))));
+		return;
+	}
+	CloseTransientFile(file);
+	fsync_fname(psprintf("pg_replslot/%s", name), true);
 }
 
 /* ---- several data groups ---- */

@@ -64,4 +64,8 @@ extern void slots_confirm(uint64 entry, uint64 sent);
  */
 extern bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent);
 
+/* Whether a consumer has ever streamed from this node's slot. Release 0.6 did not record that. */
+extern bool slots_has_streamed(const char *name);
+extern void slots_mark_as_streamed(const char *name);
+
 #endif

@@ -45,7 +45,6 @@
 #include "replication/syncrep.h"
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
-#include "storage/fd.h"
 #include "storage/ipc.h"
 #include "storage/standby.h"
 #include "tcop/tcopprot.h"
@@ -322,35 +321,6 @@ static void begin_in_log(XLogRecPtr position)
 	memset(&reported, 0, sizeof(reported));
 }
 
-/* PostgreSQL ignores other files in a slot's directory, and removes them with the slot. */
-static char *stream_mark_directory(void)
-{
-	return psprintf("pg_replslot/%s", my_slot());
-}
-
-static char *stream_mark_path(void)
-{
-	return psprintf("%s/nodedb_streamed", stream_mark_directory());
-}
-
-static void mark_slot_as_streamed(void)
-{
-	int file;
-
-	if (is_transient_slot() || access(stream_mark_path(), F_OK) == 0)
-		return;
-	file = OpenTransientFile(stream_mark_path(), O_WRONLY | O_CREAT | PG_BINARY);
-	/* A full disk must not stop the consumer, whose progress frees WAL. */
-	if (file < 0)
-	{
-		ereport(LOG, (errcode_for_file_access(),
-					  errmsg("could not create file \"%s\": %m", stream_mark_path())));
-		return;
-	}
-	CloseTransientFile(file);
-	fsync_fname(stream_mark_directory(), true);
-}
-
 /*
  * Once node IDs share a remainder, a position must also be given to a slot that has streamed here.
  * Release 0.6 has left no mark, but its slots have been confirmed with such positions.
@@ -363,7 +333,7 @@ static bool is_own_position(XLogRecPtr position)
 		return false;
 	if (self <= POSITION_NODES && nodedb_shared->newest_member < self + POSITION_NODES)
 		return true;
-	return is_transient_slot() || access(stream_mark_path(), F_OK) == 0 ||
+	return is_transient_slot() || slots_has_streamed(my_slot()) ||
 		   position_is_of_node(MyReplicationSlot->data.confirmed_flush, self);
 }
 
@@ -385,7 +355,6 @@ static void begin_on_node(XLogRecPtr position)
 		slots_find(my_slot(), &slot);
 	if (position_says_log(position) || (!is_transient_slot() && slot.known))
 		refuse_positions("uses log positions", "log");
-	mark_slot_as_streamed();
 	entries_end();
 }
 
@@ -398,6 +367,8 @@ static void begin_stream(void)
 		begin_in_log(requested_position());
 	else
 		begin_on_node(requested_position());
+	if (!is_transient_slot())
+		slots_mark_as_streamed(my_slot());
 	streams = true;
 }
 
