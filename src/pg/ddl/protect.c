@@ -184,7 +184,10 @@ static void check_database_command(Node *stmt)
 				protect_database(((AlterDatabaseStmt *) stmt)->dbname);
 }
 
-/* Before release 0.7, the extension belonged to the role that had created it. */
+/*
+ * Before release 0.7, the extension belonged to the role that had created it. PostgreSQL itself
+ * refuses a caller without that role's privileges, and keeps the bootstrap superuser's objects.
+ */
 static bool owns_extension(const RoleSpec *role)
 {
 	SysScanDesc scan =
@@ -194,7 +197,8 @@ static bool owns_extension(const RoleSpec *role)
 	Oid owner = row != NULL ? ((Form_pg_extension) GETSTRUCT(row))->extowner : InvalidOid;
 
 	catalog_scan_end(scan);
-	return OidIsValid(owner) && owner == get_rolespec_oid(role, true);
+	return OidIsValid(owner) && owner != BOOTSTRAP_SUPERUSERID &&
+		   owner == get_rolespec_oid(role, true) && has_privs_of_role(GetUserId(), owner);
 }
 
 pg_noreturn static void raise_needs_superuser(const RoleSpec *role, const char *hint)
