@@ -232,6 +232,22 @@ def sql_functions_cannot_skip_part_of_a_stream(c):
 
 
 @test
+def other_nodes_know_that_a_consumers_own_slot_has_streamed(c):
+    with Stream(c, 1) as stream:
+        stream.execute("CREATE_REPLICATION_SLOT own LOGICAL test_decoding NOEXPORT_SNAPSHOT")
+        poll("the slot on both nodes", lambda: c.value(
+            2, "SELECT count(begins) FROM nodedb.slot_nodes WHERE slot = 'own'") == "2")
+        stream.start("own")
+        stream.confirm(stream.read_until(insert(c, 1)[0])[-1][0])
+        poll("the confirmation", lambda: c.value(
+            2, "SELECT bool_and(begins <= confirmed) FROM nodedb.slots"
+            " JOIN nodedb.slot_nodes ON slot = name WHERE name = 'own'") == "t")
+    assert "SKIP" in fails(
+        "55000", c.execute, 2, "SELECT pg_logical_slot_get_changes('own', NULL, 1)").hint
+    c.execute(1, "SELECT nodedb.drop_slot('own')")
+
+
+@test
 def a_stream_begins_after_the_snapshot_of_its_slot(c):
     for kind in "", "TEMPORARY":
         with Stream(c, 1) as stream:

@@ -273,13 +273,13 @@ static void mark_lsns(ReturnSetInfo *result)
 }
 
 /* The second argument is an LSN, and the third one, if there is one, a number of changes. */
-static void refuse_partial_skip(FunctionCallInfo fcinfo)
+static void refuse_partial_skip(const ClusterSlot *slot, FunctionCallInfo fcinfo)
 {
 	const char *name = NameStr(*PG_GETARG_NAME(0));
 	bool is_partial = (!PG_ARGISNULL(1) && position_says_node(PG_GETARG_LSN(1))) ||
 					  (PG_NARGS() > 2 && !PG_ARGISNULL(2));
 
-	if (is_partial && slots_has_streamed(name))
+	if (is_partial && (slot->is_known_to_stream || slots_has_streamed(name)))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -333,7 +333,7 @@ static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 	if (!slot.known)
 		return read(fcinfo);
 	if (slot.uses_barriers && consumes)
-		refuse_partial_skip(fcinfo);
+		refuse_partial_skip(&slot, fcinfo);
 	result = entries_read_with_node_positions(read, fcinfo);
 	if (slot.uses_barriers && consumes)
 		mark_slot_as_moved(fcinfo);
@@ -343,14 +343,14 @@ static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
 
 Datum slots_advance(PG_FUNCTION_ARGS)
 {
-	bool uses_barriers =
-		worker_own_kind() != WORKER_SLOTS && find_called_slot(fcinfo).uses_barriers;
+	ClusterSlot slot =
+		worker_own_kind() != WORKER_SLOTS ? find_called_slot(fcinfo) : (ClusterSlot){0};
 	Datum result;
 
-	if (uses_barriers)
-		refuse_partial_skip(fcinfo);
+	if (slot.uses_barriers)
+		refuse_partial_skip(&slot, fcinfo);
 	result = pg_replication_slot_advance(fcinfo);
-	if (uses_barriers)
+	if (slot.uses_barriers)
 		mark_slot_as_moved(fcinfo);
 	return result;
 }

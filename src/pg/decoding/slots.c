@@ -247,14 +247,18 @@ static void select_slot(void *arg)
 
 	/* The local slot does not belong to the transaction's snapshot. */
 	PushActiveSnapshot(GetLatestSnapshot());
-	internal_read(psprintf("SELECT s.confirmed, CASE WHEN n.made = s.made THEN n.begins END, %s,"
-						   " n.slot IS NOT NULL AND n.lost IS NULL FROM nodedb.slots s"
-						   " LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2"
-						   " WHERE s.name = $1 AND s.cluster = $3",
-						   slots_barriers_column()),
-				  ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
-							ARGUMENT_INT8(nodedb_shared->cluster_id)),
-				  0);
+	internal_read(
+		psprintf(
+			"SELECT s.confirmed, CASE WHEN n.made = s.made THEN n.begins END, %s,"
+			" n.slot IS NOT NULL AND n.lost IS NULL, s.confirmed > 0 AND EXISTS (SELECT"
+			" FROM nodedb.slot_nodes o WHERE o.slot = s.name AND o.made = s.made AND o.begins = 0)"
+			" FROM nodedb.slots s"
+			" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2"
+			" WHERE s.name = $1 AND s.cluster = $3",
+			slots_barriers_column()),
+		ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
+				  ARGUMENT_INT8(nodedb_shared->cluster_id)),
+		0);
 	PopActiveSnapshot();
 	if (SPI_processed == 0)
 		return;
@@ -264,6 +268,7 @@ static void select_slot(void *arg)
 	row->slot->is_here = !isnull;
 	row->slot->uses_barriers = DatumGetBool(internal_value(0, 3, &isnull));
 	row->slot->is_being_made = !row->slot->is_here && DatumGetBool(internal_value(0, 4, &isnull));
+	row->slot->is_known_to_stream = DatumGetBool(internal_value(0, 5, &isnull));
 }
 
 void slots_find(const char *name, ClusterSlot *slot)

@@ -17,11 +17,12 @@
 
 typedef struct ClusterSlot
 {
-	bool known;			/* the slot is cluster-wide */
-	bool uses_barriers; /* it was created in a cluster with several data groups */
-	bool is_here;		/* it is ready on this node */
-	bool is_being_made; /* a local slot with its name has no known start yet */
-	uint64 confirmed;	/* last entry that the consumer confirmed, on any node */
+	bool known;				 /* the slot is cluster-wide */
+	bool uses_barriers;		 /* it was created in a cluster with several data groups */
+	bool is_here;			 /* it is ready on this node */
+	bool is_being_made;		 /* a local slot with its name has no known start yet */
+	bool is_known_to_stream; /* its consumer has created it, and has confirmed a position */
+	uint64 confirmed;		 /* last entry that the consumer confirmed, on any node */
 	uint64 begins;
 } ClusterSlot;
 
