@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Whatever position a consumer confirms or starts from, a cluster-wide slot skips no change."""
+"""How a cluster-wide slot treats plain LSNs, late confirmations, and SQL reads between streams."""
 import contextlib
 import ctypes
 import json

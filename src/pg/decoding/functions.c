@@ -44,7 +44,7 @@ typedef struct Request
 	Datum name;
 	Datum plugin;
 	Datum keepers; /* with a replication factor, the nodes that get the slot; otherwise 0 */
-	int64 made;
+	int64 made;	   /* tells the slot from others with the same name (slots.h) */
 	char *missing; /* a node that does not have the slot yet */
 	uint64 begins;
 } Request;

@@ -82,8 +82,8 @@ typedef struct NewSlot
 	uint64 done; /* the last entry in its snapshot, or 0 */
 } NewSlot;
 
-static NewSlot last_created;
-static bool stream_merges;
+static NewSlot last_created; /* by this process; a transient slot has no row for `done` */
+static bool stream_merges;	 /* the slot uses barriers */
 static ReplicationSlotPersistentData trusted; /* the slot before the latest replies */
 
 /* ---- confirmations with a plain LSN ---- */
@@ -587,7 +587,7 @@ static void translate_node_reply(void)
 
 /*
  * Translate a reported position into an LSN. The result can advance without a new reply, when later
- * entries contain nothing to send.
+ * entries contain nothing to send. A reported plain LSN counts only up to `plain_max`.
  */
 static XLogRecPtr translate_log_position(XLogRecPtr replied, Reported *last, XLogRecPtr plain_max)
 {
