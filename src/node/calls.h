@@ -33,6 +33,7 @@ typedef enum CallCommand
 	CALL_GROUP_SIZES = 7,
 	CALL_SNAPSHOT_USER = 8,
 	CALL_LOGICAL_SLOT = 9,
+	CALL_SLOT_CONSUMER = 10,
 	CALL_COMMANDS
 } CallCommand;
 

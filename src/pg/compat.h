@@ -282,7 +282,9 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_bitmap_next_block(am, scan, page) (am)->scan_bitmap_next_block(scan, page)
 /* After a change of an attribute in a tuple descriptor. */
 #define pg_attribute_changed(desc, position) ((void) 0)
+#define pg_acquire_slot(name) ReplicationSlotAcquire(name, true)
 #else
+#define pg_acquire_slot(name) ReplicationSlotAcquire(name, true, true)
 #define pg_attribute_changed(desc, position) populate_compact_attribute(desc, position)
 #define pg_primary_key(rel) RelationGetPrimaryKeyIndex(rel, false)
 #define pg_show_process() (pgstat_bestart_initial(), pgstat_bestart_final())

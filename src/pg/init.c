@@ -74,7 +74,8 @@
 #include "state/commit/request_batch.h"
 #include "state/commit/request_buffer.h"
 #include "state/commit/turnstile.h"
-#include "decoding/decoding.h"
+#include "decoding/barrier.h"
+#include "decoding/consumers.h"
 #include "state/commit/voided.h"
 #include "state/commit/wal_level.h"
 #include "state/member/assembly.h"
@@ -142,7 +143,8 @@ static const ShmemModule modules[] = {
 	{damage_shmem_size, damage_shmem_init},
 	{aside_list_shmem_size, aside_list_shmem_init},
 	{type_oids_shmem_size, type_oids_shmem_init},
-	{slots_shmem_size, slots_shmem_init},
+	{consumers_shmem_size, consumers_shmem_init},
+	{barrier_shmem_size, barrier_shmem_init},
 	{sequence_shmem_size, sequence_shmem_init, sequence_shmem_entries, SEQUENCE_LOCK},
 	{NULL}
 };

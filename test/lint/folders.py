@@ -41,7 +41,7 @@ MAY_USE = {
     "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence", "session",
                  "locks", "shards", "decoding", KEYS, REMOTE, SETTINGS},
     SETTINGS: set(),
-    "call": {"activity", "sequence", SETTINGS},
+    "call": {"activity", "decoding", "sequence", SETTINGS},
     COMPARE: {"sequence", "session", "capture", REMOTE},
     "ddl": {"activity", "sequence", "session", "locks", "capture", REMOTE},
     "arrays": set(),

@@ -7,7 +7,8 @@ import signal
 import subprocess
 import threading
 
-from harness import PACE, Cluster, Error, equal, fails, long_test, main, poll, setup, skip, test
+from consumer import allow_wal2json
+from harness import PACE, Cluster, Error, equal, fails, long_test, main, poll, setup, test
 from postgres import BIN
 from pq import Connection
 import replicas
@@ -276,18 +277,6 @@ class JsonConsumer:
         wanted = self.c.execute(self.c.running()[0], "SELECT * FROM " + self.table)
         equal(sorted(row for rows in came for row in rows) == sorted(wanted), True, "each row once")
         equal(len(came), len({row[1:] for row in wanted}), "transactions")
-
-
-def allow_wal2json(c):
-    directory = subprocess.check_output([os.path.join(BIN, "pg_config"), "--pkglibdir"], text=True)
-    if not os.path.exists(os.path.join(directory.strip(), "wal2json.so")):
-        skip("wal2json is not installed")
-    for i in c:
-        if c.value(i, "SELECT current_setting('output_plugin_libraries', true)") is not None:
-            c.execute(i, "ALTER SYSTEM SET output_plugin_libraries = pgoutput, test_decoding,"
-                         " wal2json")
-            c.execute(i, "SELECT pg_reload_conf()")
-            poll("the setting", lambda: "wal2json" in c.value(i, "SHOW output_plugin_libraries"))
 
 
 @long_test

@@ -4,6 +4,7 @@
 #include "commands.h"
 
 #include "activity/local.h"
+#include "decoding/consumers.h"
 #include "operate/settings/settings.h"
 #include "state/commit/sequence_holder.h"
 #include "state/member/copy_size.h"
@@ -24,4 +25,5 @@ const CallDefinition call_commands[CALL_COMMANDS] = {
 	[CALL_GROUP_SIZES] = {SERVED_BY_RAFT_WORKER, NULL}, /* needs the driver: raft_worker/calls.c */
 	[CALL_SNAPSHOT_USER] = {SERVED_BY_RAFT_WORKER, cluster_snapshot_serve_user},
 	[CALL_LOGICAL_SLOT] = {SERVED_BY_WORKER, whole_node_serve_slot},
+	[CALL_SLOT_CONSUMER] = {SERVED_BY_RAFT_WORKER, consumers_serve},
 };

@@ -170,7 +170,7 @@ static void start_worker(void)
 	/* A shutdown waits for the walsender, which would wait for the barrier forever. */
 	if (postmaster_status_read() == POSTMASTER_STOPPING)
 		ereport(FATAL, (errcode(ERRCODE_ADMIN_SHUTDOWN),
-						errmsg("terminating walsender process because the server is shutting down"),
+						errmsg("terminating connection because the server is shutting down"),
 						errhint("Connect to another node to receive the remaining changes.")));
 	(void) worker_start(WORKER_BARRIERS, MyDatabaseId, NULL);
 }

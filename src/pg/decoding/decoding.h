@@ -8,7 +8,5 @@
 
 /* A task of the lease worker. Returns false while this database needs a slot sync worker. */
 extern bool slot_sync_start_if_needed(void);
-extern Size slots_shmem_size(void);
-extern void slots_shmem_init(void *at, bool found);
 
 #endif

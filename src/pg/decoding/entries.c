@@ -1,7 +1,7 @@
 /*
  * entries.c: maps decoded transactions to log entries, using their marks in the WAL (wal_mark.h).
  *
- * PostgreSQL has a table with a decode function for each kind of WAL record. The walsender wraps
+ * PostgreSQL has a table with a decode function for each kind of WAL record. This file wraps
  * four of them. It therefore knows a transaction's entry before any of it is sent, and can skip
  * the transaction as if the consumer had filtered its origin.
  *
@@ -11,16 +11,16 @@
  * Invariants:
  * 1. Every node sends the entries in the same order, so one entry index describes what a consumer
  *    has received.
- * 2. `last` is never ahead of what was sent. Every entry up to it either precedes the walsender's
+ * 2. `last` is never ahead of what was sent. Every entry up to it either precedes the reader's
  *    WAL position or was received by the consumer before this stream.
  * 3. A transaction without a mark is node-local. It is not streamed, because no other node could
  *    stream it.
- * 4. After SQL functions have moved a slot, its first batch may be incomplete, and so has no valid
- *    numbers. Its transactions repeat the stream's start position, which confirms none of them.
+ * 4. Once a limit has refused an entry, nothing more is sent or counted.
  */
 #include "entries.h"
 
 #include "barrier.h"
+#include "callbacks.h"
 #include "placement.h"
 #include "lsn_map.h"
 #include "merge.h"
@@ -55,33 +55,29 @@ static Decode decode_xlog;
 static Decode decode_xact;
 static Decode decode_message;
 static Decode decode_standby;
-static OutputPluginCallbacks plugin; /* the original ones */
-static bool shows_node_positions;	 /* during a call of an SQL function */
-static HTAB *marked;				 /* transactions with a mark that have not ended */
+static HTAB *marked; /* transactions with a mark that have not ended */
 
 static struct
 {
 	bool active;
-	bool merges;				 /* it uses barriers */
-	bool is_in_incomplete_batch; /* invariant 4 */
-	uint64 barrier_number;		 /* of the batch that is being sent */
-	uint64 done;				 /* last entry received before this stream */
-	uint64 last;				 /* invariant 2 */
-	uint64 sent;				 /* last entry that had changes to send */
-	uint64 current;				 /* entry being sent, or 0 */
-	XLogRecPtr end;				 /* end of its commit record */
-	XLogRecPtr change;
-	int changes;
-	int messages;
-	LsnMapPoint ahead; /* an applied entry, and an LSN after it that is not yet sent */
-	LsnMap lsn_map;	   /* entries that were sent */
+	bool merges;		/* it uses barriers */
+	EntryLimit accepts; /* of an SQL function, or NULL in a walsender */
+	bool is_stopped;	/* invariant 4 */
+	uint64 done;		/* last entry received before this stream */
+	uint64 last;		/* invariant 2 */
+	uint64 sent;		/* last entry that had changes to send */
+	uint64 current;		/* entry being sent, or 0 */
+	XLogRecPtr end;		/* end of its commit record */
+	XLogRecPtr change;	/* LSN of its last message */
+	uint64 changes;		/* its messages that have got a position of their own */
+	LsnMapPoint ahead;	/* an applied entry, and an LSN after it that is not yet sent */
+	LsnMap lsn_map;		/* entries that were sent */
 } stream;
 
-XLogRecPtr entries_lsn(uint64 entry)
+XLogRecPtr entries_lsn(uint64 entry, XLogRecPtr reached)
 {
-	if (entry >= stream.last && merge_first_lsn() == InvalidXLogRecPtr &&
-		!stream.is_in_incomplete_batch)
-		return MyWalSnd->sentPtr;
+	if (entry >= stream.last && merge_first_lsn() == InvalidXLogRecPtr && !stream.is_stopped)
+		return reached;
 	return lsn_map_find(&stream.lsn_map, entry);
 }
 
@@ -96,30 +92,78 @@ uint64 entries_sent(void)
 	return stream.sent;
 }
 
+uint64 entries_last(void)
+{
+	return Max(stream.last, stream.current);
+}
+
+bool entries_are_stopped(void)
+{
+	return stream.is_stopped;
+}
+
 /* ---- positions that are sent to the consumer ---- */
+
+static bool is_sql(void)
+{
+	return stream.accepts != NULL;
+}
+
+static XLogRecPtr end_position(uint64 entry)
+{
+	return is_sql() ? position_after_rows(entry) : position_of_log(entry, POSITION_END);
+}
+
+/* What `changes` will be after a message with this LSN. */
+static uint64 count_change(XLogRecPtr lsn)
+{
+	return stream.changes + (is_sql() || lsn != stream.change);
+}
+
+static XLogRecPtr change_position(uint64 count)
+{
+	const int places = POSITION_LAST_CHANGE - POSITION_FIRST_CHANGE + 1;
+
+	if (is_sql())
+		return position_of_row(stream.current, count);
+	return position_of_log(stream.current, POSITION_FIRST_CHANGE + count % places);
+}
 
 XLogRecPtr entries_position(XLogRecPtr lsn)
 {
-	stream.messages += stream.current != 0;
 	if (lsn == InvalidXLogRecPtr)
 		return lsn;
 	if (stream.current == 0)
-		return position_of_log(stream.last, POSITION_END);
+		return end_position(stream.last);
 	if (lsn >= stream.end)
-		return position_of_log(stream.current, POSITION_END);
-	if (lsn != stream.change)
-		stream.changes++;
+		return end_position(stream.current);
+	stream.changes = count_change(lsn);
 	stream.change = lsn;
-	return position_of_log(stream.current,
-						   POSITION_FIRST_CHANGE +
-							   stream.changes % (POSITION_LAST_CHANGE - POSITION_FIRST_CHANGE + 1));
+	return change_position(stream.changes);
 }
 
 XLogRecPtr entries_commit(void)
 {
 	if (stream.current == 0)
-		return position_of_log(stream.last, POSITION_END);
+		return end_position(stream.last);
+	if (is_sql())
+		return end_position(stream.current) - 1;
 	return position_of_log(stream.current, POSITION_COMMIT);
+}
+
+void entries_note_change(void)
+{
+	stream.sent = Max(stream.sent, stream.current);
+}
+
+XLogRecPtr entries_end_of_commit(void)
+{
+	return end_position(entries_last());
+}
+
+XLogRecPtr entries_next_position(XLogRecPtr lsn)
+{
+	return change_position(count_change(lsn));
 }
 
 /* Entries without a commit advance the position too, or the consumer would appear to lag. */
@@ -167,7 +211,8 @@ static void decode_without_sending(Decode decode, LogicalDecodingContext *ctx,
 {
 	LogicalDecodeFilterByOriginCB filter = ctx->callbacks.filter_by_origin_cb;
 
-	ctx->callbacks.filter_by_origin_cb = filter_every_origin;
+	if (!ctx->fast_forward)
+		ctx->callbacks.filter_by_origin_cb = filter_every_origin;
 	decode(ctx, buf);
 	ctx->callbacks.filter_by_origin_cb = filter;
 }
@@ -178,58 +223,8 @@ static void decode_without_sending(Decode decode, LogicalDecodingContext *ctx,
  */
 static void prevent_early_sending(LogicalDecodingContext *ctx)
 {
-	if (stream.active && stream.merges)
+	if (stream.active && (stream.merges || is_sql()))
 		ctx->streaming = false;
-}
-
-static void call_with_positions(LogicalDecodingContext *ctx, ReorderBufferTXN *txn, bool commits)
-{
-	XLogRecPtr final_lsn = txn->final_lsn;
-	XLogRecPtr end_lsn = txn->end_lsn;
-
-	txn->final_lsn =
-		shows_node_positions ? position_of_node(final_lsn, nodedb_shared->self) : entries_commit();
-	txn->end_lsn = shows_node_positions ? position_of_node(end_lsn, nodedb_shared->self)
-										: position_of_log(stream.current, POSITION_END);
-	PG_TRY();
-	{
-		if (commits)
-			plugin.commit_cb(ctx, txn, txn->final_lsn);
-		else
-			plugin.begin_cb(ctx, txn);
-	}
-	PG_FINALLY();
-	{
-		txn->final_lsn = final_lsn;
-		txn->end_lsn = end_lsn;
-	}
-	PG_END_TRY();
-}
-
-static void begin_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn)
-{
-	call_with_positions(ctx, txn, false);
-}
-
-static void commit_in_plugin(LogicalDecodingContext *ctx, ReorderBufferTXN *txn, XLogRecPtr lsn)
-{
-	call_with_positions(ctx, txn, true);
-}
-
-/*
- * A plugin can print a transaction's LSNs, which its consumer then confirms. In a stream, those of
- * pgoutput are rewritten in its messages instead (walsender.c).
- */
-static void show_positions_to_plugin(LogicalDecodingContext *ctx)
-{
-	bool is_wanted = shows_node_positions ||
-					 (stream.active && strcmp(NameStr(ctx->slot->data.plugin), "pgoutput") != 0);
-
-	if (!is_wanted || ctx->callbacks.begin_cb == begin_in_plugin)
-		return;
-	plugin = ctx->callbacks;
-	ctx->callbacks.begin_cb = begin_in_plugin;
-	ctx->callbacks.commit_cb = commit_in_plugin;
 }
 
 static void add_mark(TransactionId xid, const WalMark *mark)
@@ -273,59 +268,61 @@ static void decode_xlog_record(LogicalDecodingContext *ctx, XLogRecordBuffer *bu
 /* `lsn` is the LSN from which a consumer would have to continue if it lacked the entry. */
 static void begin_entry(uint64 entry, XLogRecPtr lsn, const XLogRecordBuffer *buf)
 {
-	if (position_of_log(entry, POSITION_END) > lsn)
+	if (!is_sql() && position_of_log(entry, POSITION_END) > lsn)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("the WAL position of this node is lower than the log position"),
 						errhint("Later commits advance the WAL position. Connect to another "
 								"node, or try again later.")));
 	stream.current = entry;
 	stream.end = buf->endptr;
-	stream.messages = 0;
+	stream.change = InvalidXLogRecPtr;
 	stream.changes = 0;
 }
 
-static void end_entry(void)
+/* `lsn` is where its commit record starts. */
+static bool is_within_limit(uint64 entry, XLogRecPtr lsn)
 {
-	/* Some plugins send BEGIN and COMMIT even for an empty transaction. */
-	if (stream.messages > 2)
-		stream.sent = stream.current;
+	if (is_sql() && entry > stream.done && !stream.accepts(entry, lsn))
+		stream.is_stopped = true;
+	return !stream.is_stopped;
+}
+
+static void end_entry(uint64 entry)
+{
 	stream.current = 0;
+	stream.last = Max(stream.last, entry);
 }
 
 static void decode_commit_of_one_group(LogicalDecodingContext *ctx, XLogRecordBuffer *buf,
 									   const MarkedTransaction *transaction)
 {
 	uint64 entry = transaction == NULL ? 0 : transaction->marks[transaction->count - 1].index;
+	bool counts = entry != 0 && is_within_limit(entry, buf->origptr);
 
-	if (entry > stream.done)
+	if (counts && entry > stream.done)
 	{
 		begin_entry(entry, buf->endptr, buf);
 		decode_xact(ctx, buf);
-		end_entry();
 	}
 	else
 		decode_without_sending(decode_xact, ctx, buf);
-	stream.last = Max(stream.last, entry);
-	if (entry != 0)
-		lsn_map_note(&stream.lsn_map, entry, buf->endptr);
+	if (!counts)
+		return;
+	end_entry(entry);
+	lsn_map_note(&stream.lsn_map, entry, buf->endptr);
 }
 
 static void send_held(HeldTransaction *held, uint64 entry, LogicalDecodingContext *ctx,
 					  XLogRecordBuffer *buf)
 {
-	bool sends = entry > stream.done;
+	bool counts = is_within_limit(entry, merge_commit_lsn(held));
+	bool sends = counts && entry > stream.done && !ctx->fast_forward;
 
-	if (stream.is_in_incomplete_batch && entry < stream.barrier_number)
-	{
-		sends = stream.barrier_number > stream.done;
-		entry = stream.done;
-	}
 	if (sends)
 		begin_entry(entry, merge_first_lsn(), buf);
 	merge_replay(held, sends, ctx, buf);
-	if (sends)
-		end_entry();
-	stream.last = Max(stream.last, entry);
+	if (counts)
+		end_entry(entry);
 }
 
 static void decode_commit_of_several_groups(LogicalDecodingContext *ctx, XLogRecordBuffer *buf,
@@ -349,17 +346,17 @@ static void decode_commit_of_several_groups(LogicalDecodingContext *ctx, XLogRec
 		return;
 	for (int i = 0; i < transaction->count; i++)
 		barrier_number += transaction->marks[i].index;
-	stream.barrier_number = barrier_number;
 	merge_release(ctx, buf, barrier_number, send_held);
-	stream.is_in_incomplete_batch = false;
-	lsn_map_note(&stream.lsn_map, barrier_number, buf->endptr);
+	if (!stream.is_stopped)
+		lsn_map_note(&stream.lsn_map, barrier_number, buf->endptr);
 }
 
 static void decode_xact_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
 	TransactionId xid = XLogRecGetXid(buf->record);
 
-	show_positions_to_plugin(ctx);
+	if (stream.active)
+		callbacks_wrap(ctx, is_sql());
 	switch (stream.active ? XLogRecGetInfo(buf->record) & XLOG_XACT_OPMASK : XLOG_XACT_ASSIGNMENT)
 	{
 		case XLOG_XACT_COMMIT:
@@ -416,7 +413,7 @@ static void install_decode_wrappers(void)
 	RmgrTable[RM_LOGICALMSG_ID].rm_decode = decode_message_record;
 }
 
-void entries_begin(uint64 done, bool merges)
+void entries_begin(uint64 done, bool merges, EntryLimit accepts)
 {
 	HASH_SEQ_STATUS scan;
 	const MarkedTransaction *transaction;
@@ -431,32 +428,11 @@ void entries_begin(uint64 done, bool merges)
 	memset(&stream, 0, sizeof(stream));
 	stream.done = stream.last = done;
 	stream.merges = merges;
-	stream.is_in_incomplete_batch =
-		merges && position_says_node(MyReplicationSlot->data.confirmed_flush);
+	stream.accepts = accepts;
 	stream.active = true;
 }
 
 void entries_end(void)
 {
 	stream.active = false;
-}
-
-Datum entries_read_with_node_positions(PGFunction read, FunctionCallInfo fcinfo)
-{
-	volatile Datum result = (Datum) 0;
-
-	if (marked == NULL)
-		install_decode_wrappers();
-	entries_end(); /* a walsender can run SQL after its stream */
-	shows_node_positions = true;
-	PG_TRY();
-	{
-		result = read(fcinfo);
-	}
-	PG_FINALLY();
-	{
-		shows_node_positions = false;
-	}
-	PG_END_TRY();
-	return result;
 }

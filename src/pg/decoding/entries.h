@@ -1,6 +1,7 @@
 /*
- * entries.h: tracks which log entries a walsender decodes, and translates LSNs into log positions
- * (util/position.h). A walsender has one stream at a time.
+ * entries.h: tracks which log entries a process decodes, and translates LSNs into positions that
+ * are the same on all nodes (util/position.h). A process has one stream at a time. A walsender's
+ * stream has log positions, and that of an SQL function has row positions.
  */
 #ifndef NODEDB_DECODING_ENTRIES_H
 #define NODEDB_DECODING_ENTRIES_H
@@ -8,34 +9,46 @@
 #include "nodedb.h"
 
 #include "access/xlogdefs.h"
-#include "fmgr.h"
+
+/* Whether an SQL function reads this entry, whose commit record starts at `lsn`. */
+typedef bool (*EntryLimit)(uint64 entry, XLogRecPtr lsn);
 
 /*
  * Start a stream after entry `done`. Earlier and node-local transactions are skipped. `merges` is
- * true if the slot uses barriers.
+ * true if the slot uses barriers. `accepts` is NULL in a walsender.
  */
-extern void entries_begin(uint64 done, bool merges);
+extern void entries_begin(uint64 done, bool merges, EntryLimit accepts);
 extern void entries_end(void);
-/* Call an SQL function that reads a slot, whose plugin then sees node positions instead of LSNs. */
-extern Datum entries_read_with_node_positions(PGFunction read, FunctionCallInfo fcinfo);
+/* Whether the limit has refused an entry. */
+extern bool entries_are_stopped(void);
 /* Ask for a barrier if transactions are waiting for one. Call this regularly. */
 extern void entries_request_barrier(void);
 
-/* The log position that replaces this LSN in a data message. */
+/* The position that replaces this LSN in a data message. Call this when the message is sent. */
 extern XLogRecPtr entries_position(XLogRecPtr lsn);
-/* The log position of the start of the commit that is being sent. */
+/* The position that a change with this LSN gets if it is sent next. */
+extern XLogRecPtr entries_next_position(XLogRecPtr lsn);
+/* The positions of the start and of the end of the commit that is being sent. */
 extern XLogRecPtr entries_commit(void);
-/* The log position up to which everything has been sent, for a keepalive message. */
+extern XLogRecPtr entries_end_of_commit(void);
+/* In a walsender: the position up to which everything has been sent, for a keepalive message. */
 extern XLogRecPtr entries_progress(void);
 
+/* The entry that is being sent, or else the last one that the stream has passed. */
+extern uint64 entries_last(void);
 /*
- * The last entry that a consumer can be counted as having once it has received `entry`. The result
- * is higher than `entry` if the entries that follow contained nothing to send.
+ * In a walsender: the last entry that a consumer can be counted as having once it has received
+ * `entry`. The result is higher than `entry` if the entries that follow contained nothing to send.
  */
 extern uint64 entries_had(uint64 entry);
-/* The LSN up to which a consumer with this entry has everything, or 0 if that is not known. */
-extern XLogRecPtr entries_lsn(uint64 entry);
-/* The last entry from which changes were sent to the consumer. */
+/*
+ * The LSN up to which a consumer with this entry has everything, or 0 if that is not known. The WAL
+ * has been decoded up to `reached`.
+ */
+extern XLogRecPtr entries_lsn(uint64 entry, XLogRecPtr reached);
+/* Record that the entry that is being sent is not empty. */
+extern void entries_note_change(void);
+/* The last such entry. */
 extern uint64 entries_sent(void);
 
 #endif

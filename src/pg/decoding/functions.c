@@ -1,14 +1,12 @@
 /*
- * functions.c: SQL functions for replication slots.
+ * functions.c: SQL functions that create and drop replication slots.
  */
 #include "slots.h"
 
-#include "entries.h"
 #include "internal.h"
 #include "plugin.h"
 #include "state/replica/replicas.h"
 #include "state/replica/whole_node.h"
-#include "state/worker/workers.h"
 #include "util/latch_sleep.h"
 #include "util/position.h"
 #include "shmem.h"
@@ -33,11 +31,6 @@ PG_FUNCTION_INFO_V1(nodedb_drop_slot);
 
 /* For ../redirect/redirect.c. */
 extern Datum slots_create_local(PG_FUNCTION_ARGS);
-extern Datum slots_advance(PG_FUNCTION_ARGS);
-extern Datum slots_get_changes(PG_FUNCTION_ARGS);
-extern Datum slots_get_binary_changes(PG_FUNCTION_ARGS);
-extern Datum slots_peek_changes(PG_FUNCTION_ARGS);
-extern Datum slots_peek_binary_changes(PG_FUNCTION_ARGS);
 
 typedef struct Request
 {
@@ -227,150 +220,4 @@ Datum slots_create_local(PG_FUNCTION_ARGS)
 		slots_check_new_name(NameStr(*PG_GETARG_NAME(0)));
 	}
 	return pg_create_logical_replication_slot(fcinfo);
-}
-
-static bool lacks_changes(const ClusterSlot *slot)
-{
-	return slot->is_being_made || slot->begins > slot->confirmed;
-}
-
-/* Looks up the slot that the first argument names. The second one is an LSN or null. */
-static ClusterSlot find_called_slot(FunctionCallInfo fcinfo)
-{
-	XLogRecPtr lsn = PG_ARGISNULL(1) ? InvalidXLogRecPtr : PG_GETARG_LSN(1);
-	ClusterSlot slot;
-
-	CheckSlotPermissions();
-	slots_find(PG_ARGISNULL(0) ? "" : NameStr(*PG_GETARG_NAME(0)), &slot);
-	if (slot.known && position_says_node(lsn) && !position_is_of_node(lsn, nodedb_shared->self))
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("position %X/%X belongs to another node", LSN_FORMAT_ARGS(lsn)),
-						errdetail("Advancing to it on this node could skip changes."),
-						errhint("Read and advance the slot on the same node.")));
-	return slot;
-}
-
-/* Replace the LSNs in the first column of the result with node positions. */
-static void mark_lsns(ReturnSetInfo *result)
-{
-	MemoryContext caller = MemoryContextSwitchTo(result->econtext->ecxt_per_query_memory);
-	Tuplestorestate *marked = tuplestore_begin_heap(
-		(result->allowedModes & SFRM_Materialize_Random) != 0, false, work_mem);
-	TupleTableSlot *row;
-
-	MemoryContextSwitchTo(caller);
-	row = MakeSingleTupleTableSlot(result->setDesc, &TTSOpsMinimalTuple);
-	while (tuplestore_gettupleslot(result->setResult, true, false, row))
-	{
-		slot_getallattrs(row);
-		row->tts_values[0] =
-			LSNGetDatum(position_of_node(DatumGetLSN(row->tts_values[0]), nodedb_shared->self));
-		tuplestore_putvalues(marked, result->setDesc, row->tts_values, row->tts_isnull);
-	}
-	ExecDropSingleTupleTableSlot(row);
-	tuplestore_end(result->setResult);
-	result->setResult = marked;
-}
-
-/* The second argument is an LSN, and the third one, if there is one, a number of changes. */
-static void refuse_partial_skip(const ClusterSlot *slot, FunctionCallInfo fcinfo)
-{
-	const char *name = NameStr(*PG_GETARG_NAME(0));
-	bool is_partial = (!PG_ARGISNULL(1) && position_says_node(PG_GETARG_LSN(1))) ||
-					  (PG_NARGS() > 2 && !PG_ARGISNULL(2));
-
-	if (is_partial && (slot->is_known_to_stream || slots_has_streamed(name)))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-			 errmsg("cannot skip part of the stream of replication slot \"%s\"", name),
-			 errdetail("With several data groups, its consumer receives the transactions in "
-					   "another order than this function."),
-			 errhint(
-				 "Use ALTER SUBSCRIPTION ... SKIP, or start the consumer at a later position.")));
-}
-
-/* A slot whose position is a node position may stand inside a batch (entries.c, invariant 4). */
-static void mark_slot_as_moved(FunctionCallInfo fcinfo)
-{
-	ReplicationSlot *slot = SearchNamedReplicationSlot(NameStr(*PG_GETARG_NAME(0)), true);
-
-	if (slot == NULL)
-		return;
-	SpinLockAcquire(&slot->mutex);
-	if (slot->active_pid == 0 && !position_says_node(slot->data.confirmed_flush))
-	{
-		slot->data.confirmed_flush =
-			position_of_node(slot->data.confirmed_flush, nodedb_shared->self);
-		slot->dirty = slot->just_dirtied = true;
-	}
-	SpinLockRelease(&slot->mutex);
-}
-
-/* A node that has joined or was rebuilt would silently start at its own first change. */
-static Datum read_changes(PGFunction read, FunctionCallInfo fcinfo)
-{
-	bool consumes =
-		read == pg_logical_slot_get_changes || read == pg_logical_slot_get_binary_changes;
-	ClusterSlot slot = find_called_slot(fcinfo);
-	Datum result;
-
-	if (lacks_changes(&slot))
-	{
-		/* This node may not have applied the end of nodedb.create_slot() yet. */
-		slots_await_earlier_commits();
-		slot = find_called_slot(fcinfo);
-	}
-	if (lacks_changes(&slot))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("replication slot \"%s\" lacks changes on this node",
-						NameStr(*PG_GETARG_NAME(0))),
-				 errdetail("This node has received the slot later than the other nodes, and no "
-						   "streaming consumer has confirmed the earlier changes."),
-				 errhint("Use another node, or create the slot again and resynchronize the "
-						 "consumer.")));
-	if (!slot.known)
-		return read(fcinfo);
-	if (slot.uses_barriers && consumes)
-		refuse_partial_skip(&slot, fcinfo);
-	result = entries_read_with_node_positions(read, fcinfo);
-	if (slot.uses_barriers && consumes)
-		mark_slot_as_moved(fcinfo);
-	mark_lsns((ReturnSetInfo *) fcinfo->resultinfo);
-	return result;
-}
-
-Datum slots_advance(PG_FUNCTION_ARGS)
-{
-	ClusterSlot slot =
-		worker_own_kind() != WORKER_SLOTS ? find_called_slot(fcinfo) : (ClusterSlot){0};
-	Datum result;
-
-	if (slot.uses_barriers)
-		refuse_partial_skip(&slot, fcinfo);
-	result = pg_replication_slot_advance(fcinfo);
-	if (slot.uses_barriers)
-		mark_slot_as_moved(fcinfo);
-	return result;
-}
-
-Datum slots_get_changes(PG_FUNCTION_ARGS)
-{
-	return read_changes(pg_logical_slot_get_changes, fcinfo);
-}
-
-Datum slots_get_binary_changes(PG_FUNCTION_ARGS)
-{
-	return read_changes(pg_logical_slot_get_binary_changes, fcinfo);
-}
-
-Datum slots_peek_changes(PG_FUNCTION_ARGS)
-{
-	return read_changes(pg_logical_slot_peek_changes, fcinfo);
-}
-
-Datum slots_peek_binary_changes(PG_FUNCTION_ARGS)
-{
-	return read_changes(pg_logical_slot_peek_binary_changes, fcinfo);
 }

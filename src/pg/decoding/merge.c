@@ -25,6 +25,7 @@ typedef struct HeldPart
 struct HeldTransaction
 {
 	TransactionId xid;
+	XLogRecPtr commit_lsn;
 	TimestampTz commit_time;
 	RepOriginId origin;
 	XLogRecPtr origin_lsn;
@@ -70,6 +71,11 @@ XLogRecPtr merge_last_lsn(void)
 	return batch.last_lsn;
 }
 
+XLogRecPtr merge_commit_lsn(const HeldTransaction *held)
+{
+	return held->commit_lsn;
+}
+
 void merge_note_catalog_change(void)
 {
 	catalog_version++;
@@ -113,6 +119,7 @@ void merge_hold(LogicalDecodingContext *ctx, XLogRecordBuffer *buf,
 
 	publish_catalog_changes(ctx, buf, commit);
 	held->xid = XLogRecGetXid(buf->record);
+	held->commit_lsn = buf->origptr;
 	held->commit_time = has_origin ? commit->origin_timestamp : commit->xact_time;
 	held->origin = XLogRecGetOrigin(buf->record);
 	held->origin_lsn = has_origin ? commit->origin_lsn : InvalidXLogRecPtr;

@@ -2,7 +2,7 @@
  * merge.h: puts the transactions of several data groups into an order that is the same on all nodes.
  *
  * Nodes commit the entries of different groups in different orders, but they all commit the same
- * transactions between two barriers (barrier.h). A walsender therefore holds back each transaction
+ * transactions between two barriers (barrier.h). A reader therefore holds back each transaction
  * until the next barrier, and then sorts the whole *batch*: it repeatedly takes the first
  * transaction of the lowest group, unless that transaction is not yet first in all its groups. The
  * barrier comes last. Transactions are numbered backward from the barrier's number.
@@ -46,6 +46,8 @@ extern bool merge_decode_running(LogicalDecodingContext *ctx, XLogRecordBuffer *
 /* Where the batch's first commit record starts and its last one ends, or 0 if it is empty. */
 extern XLogRecPtr merge_first_lsn(void);
 extern XLogRecPtr merge_last_lsn(void);
+/* Where the transaction's own commit record starts. */
+extern XLogRecPtr merge_commit_lsn(const HeldTransaction *held);
 
 /*
  * End the batch, whose last transaction is a barrier. `visit` is called for each transaction in

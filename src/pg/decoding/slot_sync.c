@@ -25,6 +25,7 @@
 #include "decoding.h"
 
 #include "barrier.h"
+#include "consumers.h"
 #include "state/worker/background.h"
 #include "state/replica/whole_node.h"
 #include "state/member/databases.h"
@@ -357,15 +358,14 @@ static void publish_confirmed(const Slot *slot)
 {
 	uint64 unpublished_max =
 		rounds % ROUNDS_PATIENT == 0 ? 2 * (uint64) n_slots + 2 : ENTRIES_UNPUBLISHED;
-	uint64 entry;
-	uint64 sent;
+	Confirmation confirmed = consumers_confirmed(slot->name, slot->made);
 
-	if (slots_confirmed(slot->name, &entry, &sent) && entry > slot->confirmed &&
-		(sent > slot->confirmed || slot->begins > slot->confirmed ||
-		 entry - slot->confirmed > unpublished_max))
+	if (confirmed.entry > slot->confirmed &&
+		(confirmed.sent > slot->confirmed || slot->begins > slot->confirmed ||
+		 confirmed.entry - slot->confirmed > unpublished_max))
 		(void) in_transaction(
 			slot, "UPDATE nodedb.slots SET confirmed = $2 WHERE name = $1 AND confirmed < $2",
-			entry);
+			confirmed.entry);
 }
 
 static bool sync_slot(void *arg)

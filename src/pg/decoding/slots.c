@@ -1,5 +1,5 @@
 /*
- * slots.c: the rows and shared memory of cluster-wide replication slots (slots.h).
+ * slots.c: the rows of cluster-wide replication slots (slots.h).
  */
 #include "slots.h"
 
@@ -12,7 +12,6 @@
 #include "placement.h"
 #include "session/read.h"
 #include "shmem.h"
-#include "decoding.h"
 #include "state/commit/wal_mark.h"
 #include "transaction_end.h"
 
@@ -33,70 +32,15 @@
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
-/* ---- shared memory ---- */
-
-typedef struct Confirmed
+bool slots_mine_is_transient(void)
 {
-	NameData slot;
-	uint64 entry;
-	uint64 sent;
-} Confirmed;
+	uint32 subscription;
+	uint32 table;
+	uint64 server;
 
-static struct
-{
-	slock_t lock;
-	Confirmed slots[FLEXIBLE_ARRAY_MEMBER]; /* indexed like PostgreSQL's slots */
-} *shared = NULL;
-
-static Size own_shmem_size(void)
-{
-	return MAXALIGN(add_size(sizeof(*shared), mul_size(max_replication_slots, sizeof(Confirmed))));
-}
-
-Size slots_shmem_size(void)
-{
-	return add_size(own_shmem_size(), barrier_shmem_size());
-}
-
-void slots_shmem_init(void *at, bool found)
-{
-	shared = at;
-	barrier_shmem_init((char *) at + own_shmem_size(), found);
-	if (found)
-		return;
-	memset(shared, 0, own_shmem_size());
-	SpinLockInit(&shared->lock);
-}
-
-void slots_confirm(uint64 entry, uint64 sent)
-{
-	Confirmed *c = &shared->slots[ReplicationSlotIndex(MyReplicationSlot)];
-
-	SpinLockAcquire(&shared->lock);
-	/* A dropped slot may have had the same name and another index. */
-	if (namestrcmp(&c->slot, NameStr(MyReplicationSlot->data.name)) != 0)
-		for (int i = 0; i < max_replication_slots; i++)
-			if (namestrcmp(&shared->slots[i].slot, NameStr(MyReplicationSlot->data.name)) == 0)
-				shared->slots[i] = (Confirmed){0};
-	c->slot = MyReplicationSlot->data.name;
-	c->entry = entry;
-	c->sent = sent;
-	SpinLockRelease(&shared->lock);
-}
-
-bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent)
-{
-	bool found = false;
-
-	SpinLockAcquire(&shared->lock);
-	for (int i = 0; i < max_replication_slots && !found; i++)
-	{
-		found = strcmp(NameStr(shared->slots[i].slot), name) == 0;
-		*entry = shared->slots[i].entry;
-		*sent = shared->slots[i].sent;
-	}
-	SpinLockRelease(&shared->lock);
-	return found;
+	return MyReplicationSlot->data.persistency == RS_TEMPORARY ||
+		   sscanf(NameStr(MyReplicationSlot->data.name), "pg_%u_sync_%u_" UINT64_FORMAT,
+				  &subscription, &table, &server) == 3;
 }
 
 /* ---- the mark of a slot that has streamed ---- */
@@ -247,18 +191,14 @@ static void select_slot(void *arg)
 
 	/* The local slot does not belong to the transaction's snapshot. */
 	PushActiveSnapshot(GetLatestSnapshot());
-	internal_read(
-		psprintf(
-			"SELECT s.confirmed, CASE WHEN n.made = s.made THEN n.begins END, %s,"
-			" n.slot IS NOT NULL AND n.lost IS NULL, s.confirmed > 0 AND EXISTS (SELECT"
-			" FROM nodedb.slot_nodes o WHERE o.slot = s.name AND o.made = s.made AND o.begins = 0)"
-			" FROM nodedb.slots s"
-			" LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2"
-			" WHERE s.name = $1 AND s.cluster = $3",
-			slots_barriers_column()),
-		ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
-				  ARGUMENT_INT8(nodedb_shared->cluster_id)),
-		0);
+	internal_read(psprintf("SELECT s.confirmed, CASE WHEN n.made = s.made THEN n.begins END, %s,"
+						   " n.slot IS NOT NULL AND n.lost IS NULL, s.made FROM nodedb.slots s"
+						   " LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2"
+						   " WHERE s.name = $1 AND s.cluster = $3",
+						   slots_barriers_column()),
+				  ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
+							ARGUMENT_INT8(nodedb_shared->cluster_id)),
+				  0);
 	PopActiveSnapshot();
 	if (SPI_processed == 0)
 		return;
@@ -268,7 +208,7 @@ static void select_slot(void *arg)
 	row->slot->is_here = !isnull;
 	row->slot->uses_barriers = DatumGetBool(internal_value(0, 3, &isnull));
 	row->slot->is_being_made = !row->slot->is_here && DatumGetBool(internal_value(0, 4, &isnull));
-	row->slot->is_known_to_stream = DatumGetBool(internal_value(0, 5, &isnull));
+	row->slot->made = get_uint64_column(5, &isnull);
 }
 
 void slots_find(const char *name, ClusterSlot *slot)

@@ -17,12 +17,12 @@
 
 typedef struct ClusterSlot
 {
-	bool known;				 /* the slot is cluster-wide */
-	bool uses_barriers;		 /* it was created in a cluster with several data groups */
-	bool is_here;			 /* it is ready on this node */
-	bool is_being_made;		 /* a local slot with its name has no known start yet */
-	bool is_known_to_stream; /* its consumer has created it, and has confirmed a position */
-	uint64 confirmed;		 /* last entry that the consumer confirmed, on any node */
+	bool known;			/* the slot is cluster-wide */
+	bool uses_barriers; /* it was created in a cluster with several data groups */
+	bool is_here;		/* it is ready on this node */
+	bool is_being_made; /* a local slot with its name has no known start yet */
+	uint64 made;
+	uint64 confirmed; /* last entry that the consumer confirmed, on any node */
 	uint64 begins;
 } ClusterSlot;
 
@@ -55,16 +55,8 @@ extern void slots_check_new_name(const char *name);
 /* The highest entry that is visible in the transaction's snapshot. */
 extern uint64 slots_entry_of_snapshot(void);
 
-/*
- * Record that the consumer of this process's slot has confirmed everything up to `entry`. `sent` is
- * the last entry from which it was sent changes.
- */
-extern void slots_confirm(uint64 entry, uint64 sent);
-/*
- * Get what slots_confirm() recorded. Returns false if it was not called since the server started.
- */
-extern bool slots_confirmed(const char *name, uint64 *entry, uint64 *sent);
-
+/* Temporary slots and table synchronization slots are short-lived, so they stay node-local. */
+extern bool slots_mine_is_transient(void);
 /* Whether a consumer has ever streamed from this node's slot. Release 0.6 did not record that. */
 extern bool slots_has_streamed(const char *name);
 extern void slots_mark_as_streamed(const char *name);

@@ -20,24 +20,19 @@
 #include "decoding.h"
 
 #include "barrier.h"
+#include "consumers.h"
 #include "hooks.h"
 #include "state/member/databases.h"
-#include "state/member/snapshot_names.h"
 #include "entries.h"
-#include "placement.h"
 #include "transaction_end.h"
 #include "util/position.h"
 #include "shmem.h"
 #include "util/slot_wal.h"
+#include "slot_commands.h"
 #include "slots.h"
 #include "state/replica/whole_node.h"
 
-/* libpq-be.h would include GSSAPI headers, which may not be installed. */
-#undef ENABLE_GSS
 #include "access/xact.h"
-#include "access/xlog.h"
-#include "libpq/libpq.h"
-#include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "port/pg_bswap.h"
 #include "replication/logical.h"
@@ -46,20 +41,15 @@
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "storage/ipc.h"
-#include "storage/standby.h"
 #include "tcop/tcopprot.h"
-#include "utils/snapmgr.h"
 
-#define DROP_POLL_US 100000
-#define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
-#define HEADER 25	  /* of a data message: 'w', two positions and a timestamp */
+#define HEADER 25 /* of a data message: 'w', two positions and a timestamp */
 
 static const PQcommMethods *theirs;
 static PQcommMethods ours;
 static bool is_replicated = false; /* the walsender's database */
 static bool streams = false;
-static Positions positions;	  /* of the stream */
-static uint64 applied_before; /* watermark when this process started */
+static Positions positions; /* of the stream */
 
 /* One of the three positions in the consumer's replies. */
 typedef struct Reported
@@ -75,15 +65,7 @@ static struct
 	Reported applied;
 } reported;
 
-typedef struct NewSlot
-{
-	NameData name;
-	NameData plugin;
-	uint64 done; /* the last entry in its snapshot, or 0 */
-} NewSlot;
-
-static NewSlot last_created; /* by this process; a transient slot has no row for `done` */
-static bool stream_merges;	 /* the slot uses barriers */
+static bool stream_merges;					  /* the slot uses barriers */
 static ReplicationSlotPersistentData trusted; /* the slot before the latest replies */
 
 /* ---- confirmations with a plain LSN ---- */
@@ -94,13 +76,15 @@ static void restore_trusted_slot(void)
 	ReplicationSlot *slot = MyReplicationSlot;
 
 	if (!has_logged && !position_says_log(slot->data.confirmed_flush))
+	{
+		has_logged = true;
 		ereport(
 			LOG_SERVER_ONLY,
 			(errmsg("nodedb: ignoring the confirmation of %X/%X for replication slot \"%s\"",
 					LSN_FORMAT_ARGS(slot->data.confirmed_flush), NameStr(slot->data.name)),
 			 errhint(
 				 "The consumer must confirm the positions of the messages that it has received.")));
-	has_logged = true;
+	}
 	SpinLockAcquire(&slot->mutex);
 	slot->data.confirmed_flush = trusted.confirmed_flush;
 	slot->data.restart_lsn = trusted.restart_lsn;
@@ -187,6 +171,8 @@ static void rewrite_position(char *at, const char *end)
 
 static void rewrite_pgoutput_message(char *message, const char *end, XLogRecPtr lsn)
 {
+	if (positions == POSITIONS_LOG)
+		entries_note_change(); /* pgoutput sends nothing for an empty transaction */
 	/* A user's message repeats its LSN, after a transaction ID if it is sent before the commit. */
 	if (positions == POSITIONS_LOG && message + 2 + sizeof(lsn) <= end && message[0] == 'M')
 		rewrite_position(
@@ -243,17 +229,6 @@ static const char *my_slot(void)
 	return NameStr(MyReplicationSlot->data.name);
 }
 
-/* Temporary slots and table synchronization slots are short-lived, so they stay node-local. */
-static bool is_transient_slot(void)
-{
-	uint32 subscription;
-	uint32 table;
-	uint64 server;
-
-	return MyReplicationSlot->data.persistency == RS_TEMPORARY ||
-		   sscanf(my_slot(), "pg_%u_sync_%u_" UINT64_FORMAT, &subscription, &table, &server) == 3;
-}
-
 static void refuse_positions(const char *what, const char *wanted)
 {
 	ereport(
@@ -266,15 +241,33 @@ static void refuse_positions(const char *what, const char *wanted)
 }
 
 /*
+ * The last entry of a consumer that starts at this position. It may have added one to the position
+ * of a commit, as is the custom. That looks like a plain LSN, which would be far above the entries
+ * that a cluster-wide slot has left to send.
+ */
+static uint64 start_entry(XLogRecPtr position, const ClusterSlot *slot)
+{
+	uint64 entry = (position - 1) / POSITION_ENTRY;
+
+	if (position == InvalidXLogRecPtr || position_says_log(position))
+		return position_entry(position);
+	if (!slot->known || !position_follows_commit(position) || entry > barrier_watermark_sum())
+		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
+	return entry;
+}
+
+/*
  * Check that this node can serve a cluster-wide slot, and return the consumer's last entry.
  * *merges says whether the cluster has several data groups, and then whether the slot uses barriers.
  */
 static uint64 begin_cluster_slot(XLogRecPtr position, bool *merges)
 {
 	ClusterSlot slot;
-	uint64 done = position_entry(position);
+	uint64 confirmed;
+	uint64 done;
 
 	slots_find(my_slot(), &slot);
+	done = start_entry(position, &slot);
 	if (!slot.known)
 	{
 		if (position != InvalidXLogRecPtr && !position_is_beginning(position))
@@ -289,7 +282,8 @@ static uint64 begin_cluster_slot(XLogRecPtr position, bool *merges)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("slot \"%s\" is not ready on this node", my_slot()),
 						errhint("Try again in a moment, or connect to another node.")));
-	done = Max(done, slot.confirmed);
+	confirmed = consumers_begin(&slot);
+	done = Max(done, confirmed);
 	if (done < slot.begins)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -310,14 +304,16 @@ static void begin_in_log(XLogRecPtr position)
 
 	if (slots_lack_barriers())
 		slots_refuse_old_version();
-	if (position != InvalidXLogRecPtr && !position_says_log(position))
-		refuse_positions("has a consumer that uses the WAL positions of one node", "node");
-	done = is_transient_slot() ? position_entry(position) : begin_cluster_slot(position, &merges);
-	if (is_transient_slot() && strcmp(NameStr(last_created.name), my_slot()) == 0)
-		done = Max(done, last_created.done);
-	entries_begin(done, merges);
+	if (slots_mine_is_transient())
+	{
+		done = start_entry(position, &(ClusterSlot){0});
+		done = Max(done, slot_commands_snapshot_entry(my_slot()));
+	}
+	else
+		done = begin_cluster_slot(position, &merges);
+	entries_begin(done, merges, NULL);
 	watch_confirmations(merges);
-	slots_confirm(done, 0);
+	consumers_confirm((Confirmation){.entry = done});
 	memset(&reported, 0, sizeof(reported));
 }
 
@@ -333,7 +329,7 @@ static bool is_own_position(XLogRecPtr position)
 		return false;
 	if (self <= POSITION_NODES && nodedb_shared->newest_member < self + POSITION_NODES)
 		return true;
-	return is_transient_slot() || slots_has_streamed(my_slot()) ||
+	return slots_mine_is_transient() || slots_has_streamed(my_slot()) ||
 		   position_is_of_node(MyReplicationSlot->data.confirmed_flush, self);
 }
 
@@ -351,193 +347,41 @@ static void begin_on_node(XLogRecPtr position)
 			 errhint("Connect to the node that the consumer of slot \"%s\" used before. If that "
 					 "node is gone, resynchronize the consumer.",
 					 my_slot())));
-	if (!is_transient_slot())
+	if (!slots_mine_is_transient())
 		slots_find(my_slot(), &slot);
-	if (position_says_log(position) || (!is_transient_slot() && slot.known))
+	if (position_says_log(position) || (!slots_mine_is_transient() && slot.known))
 		refuse_positions("uses log positions", "log");
 	entries_end();
 }
 
 static void begin_stream(void)
 {
+	XLogRecPtr position = requested_position();
+
 	if (!whole_node_may_stream())
 		whole_node_refuse();
+	/* PostgreSQL would skip everything up to such an LSN. */
+	if (position_says_row(position))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot start streaming at %X/%X", LSN_FORMAT_ARGS(position)),
+						errdetail("Only the SQL functions that read a slot use such positions."),
+						errhint("Pass it to pg_replication_slot_advance(), and start at 0/0.")));
 	positions = nodedb_stream_positions;
 	if (positions == POSITIONS_LOG)
-		begin_in_log(requested_position());
+		begin_in_log(position);
 	else
-		begin_on_node(requested_position());
-	if (!is_transient_slot())
+		begin_on_node(position);
+	if (!slots_mine_is_transient())
 		slots_mark_as_streamed(my_slot());
 	streams = true;
 }
 
-/* ---- creating and dropping slots ---- */
+/* ---- outgoing messages ---- */
 
 static bool is_command(const char *command)
 {
 	return debug_query_string != NULL &&
 		   pg_strncasecmp(debug_query_string, command, strlen(command)) == 0;
-}
-
-/*
- * The snapshot of an initial table copy contains everything up to some entry, and the consumer must
- * continue exactly there. Without a snapshot the position is not compared with anything, and the
- * slot itself determines where the stream starts.
- *
- * With several data groups, only a snapshot at a barrier contains a prefix of the merged order.
- */
-static XLogRecPtr position_of_new_slot(void)
-{
-	if (IsTransactionBlock() && FirstSnapshotSet && IsolationUsesXactSnapshot())
-		return position_of_log(slots_need_barriers() ? barrier_move_snapshot()
-													 : slots_entry_of_snapshot(),
-							   POSITION_END);
-	return position_of_log(applied_before + 1, POSITION_BEGINNING);
-}
-
-static void share_slot(void *arg)
-{
-	const NewSlot *slot = arg;
-
-	slots_check_new_name(NameStr(slot->name));
-	slots_adopt(NameStr(slot->name), NameStr(slot->plugin), slot->done);
-}
-
-/* Otherwise another node could create a later slot with this name, whose consumer has a gap. */
-static void share_new_slot(XLogRecPtr start)
-{
-	NewSlot slot = {MyReplicationSlot->data.name, MyReplicationSlot->data.plugin,
-					position_is_beginning(start) ? 0 : position_entry(start)};
-
-	last_created = slot;
-	if (is_transient_slot() || RecoveryInProgress())
-		return;
-	/* An error after the commit would drop the only slot that has all changes. */
-	HOLD_CANCEL_INTERRUPTS();
-	/* The transaction of the slot's snapshot cannot commit yet. */
-	if (IsTransactionState())
-		databases_run(MyDatabaseId, share_slot, &slot, sizeof(slot));
-	else
-		share_slot(&slot);
-	RESUME_CANCEL_INTERRUPTS();
-}
-
-static void refuse_new_slot(void)
-{
-	char *name = pstrdup(my_slot());
-
-	ReplicationSlotRelease();
-	ReplicationSlotDrop(name, true);
-	whole_node_refuse();
-}
-
-/*
- * A node that lags has created the slot before it applied some acknowledged commits. Move the slot
- * past them, and return its new position. The slot must have no snapshot, which would lack them too.
- */
-static XLogRecPtr skip_earlier_commits(void)
-{
-	MemoryContext caller = CurrentMemoryContext;
-	XLogRecPtr start;
-
-	StartTransactionCommand();
-	slots_await_earlier_commits();
-	CommitTransactionCommand();
-	MemoryContextSwitchTo(caller);
-	start = LogStandbySnapshot();
-	XLogFlush(start);
-	LogicalConfirmReceivedLocation(start);
-	return start;
-}
-
-/*
- * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Returns its
- * position if that has changed.
- */
-static XLogRecPtr complete_new_slot(void)
-{
-	bool is_persistent = MyReplicationSlot->data.persistency == RS_PERSISTENT;
-	XLogRecPtr start = InvalidXLogRecPtr;
-
-	/* PostgreSQL drops such a slot after an error. */
-	if (is_persistent)
-		MyReplicationSlot->data.persistency = RS_EPHEMERAL;
-	if (!IsTransactionState() && !RecoveryInProgress())
-		start = skip_earlier_commits();
-	if (nodedb_stream_positions == POSITIONS_LOG)
-	{
-		if (slots_lack_barriers())
-			slots_refuse_old_version();
-		start = position_of_new_slot();
-		share_new_slot(start);
-	}
-	if (is_persistent)
-		ReplicationSlotPersist();
-	return start;
-}
-
-/* Rewrite the result row of CREATE_REPLICATION_SLOT: name, position, snapshot and plugin. */
-static int put_new_slot(const char *data, size_t len)
-{
-	StringInfoData row;
-	StringInfoData changed;
-	char position[32];
-	XLogRecPtr start = complete_new_slot();
-	int n;
-	int result;
-
-	initStringInfo(&row);
-	appendBinaryStringInfo(&row, data, len);
-	pq_beginmessage(&changed, 'D');
-	n = pq_getmsgint(&row, 2);
-	pq_sendint16(&changed, n);
-	for (int i = 0; i < n; i++)
-	{
-		int size = (int) pq_getmsgint(&row, 4);
-		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
-
-		if (i == 1 && start != InvalidXLogRecPtr)
-		{
-			size = snprintf(position, sizeof(position), "%X/%X", LSN_FORMAT_ARGS(start));
-			value = position;
-		}
-		else if (i == 2 && value != NULL)
-		{
-			value = snapshot_names_qualify(pnstrdup(value, size));
-			size = (int) strlen(value);
-		}
-		pq_sendint32(&changed, size);
-		if (value != NULL)
-			pq_sendbytes(&changed, value, size);
-	}
-	result = theirs->putmessage('D', changed.data, changed.len);
-	pfree(changed.data);
-	pfree(row.data);
-	return result;
-}
-
-/*
- * The slot is already dropped on this node. On other nodes it would keep retaining WAL. Wait for
- * them, so that a client that recreates the slot on another node does not find the old one.
- */
-static void drop_slot_on_other_nodes(void)
-{
-	char name[NAMEDATALEN];
-	ClusterSlot slot;
-
-	/* DROP_REPLICATION_SLOT name, maybe in quotes */
-	if (sscanf(debug_query_string, "%*s%*[ \"]%63[a-z0-9_]", name) != 1)
-		return;
-	slots_find(name, &slot);
-	if (!slot.known)
-		return;
-	slots_drop(name, true);
-	for (int i = 0; i < DROP_POLLS && !IsTransactionState() && slots_remain(name); i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		pg_usleep(DROP_POLL_US);
-	}
 }
 
 static int put_message(char type, const char *data, size_t len)
@@ -551,11 +395,11 @@ static int put_message(char type, const char *data, size_t len)
 	else if (type == 'd' && streams && len > 0)
 		rewrite_positions(unconstify(char *, data), len); /* the walsender's own buffer */
 	else if (type == 'D' && !whole_node_may_create_slot() && is_command("CREATE_REPLICATION_SLOT"))
-		refuse_new_slot();
+		slot_commands_refuse_new();
 	else if (type == 'D' && !streams && is_command("CREATE_REPLICATION_SLOT"))
-		return put_new_slot(data, len);
+		return slot_commands_send_new(data, len, theirs);
 	if (type == 'C' && is_command("DROP_REPLICATION_SLOT"))
-		drop_slot_on_other_nodes();
+		slot_commands_drop_elsewhere();
 	return theirs->putmessage(type, data, len);
 }
 
@@ -587,24 +431,27 @@ static void translate_node_reply(void)
 
 /*
  * Translate a reported position into an LSN. The result can advance without a new reply, when later
- * entries contain nothing to send. A reported plain LSN counts only up to `plain_max`.
+ * entries contain nothing to send. A reported plain LSN counts only up to `plain_max`. So does a
+ * number that looks like the position of an entry that was not sent.
  */
 static XLogRecPtr translate_log_position(XLogRecPtr replied, Reported *last, XLogRecPtr plain_max)
 {
 	XLogRecPtr lsn;
+	bool names_entry;
 
 	if (replied == InvalidXLogRecPtr)
 		return replied;
 	if (replied != last->lsn && position_follows_end(replied) && replied - 1 <= entries_progress())
 		replied--;
-	if (position_says_log(replied))
+	names_entry = position_says_log(replied) && position_entry(replied) <= entries_last();
+	if (names_entry)
 		last->entry = position_entry(replied);
 	last->entry = entries_had(last->entry);
-	lsn = entries_lsn(last->entry);
+	lsn = entries_lsn(last->entry, MyWalSnd->sentPtr);
 	/* The entry is older than the map, so the slot stays where it is. */
 	if (lsn == InvalidXLogRecPtr)
 		lsn = MyReplicationSlot->data.confirmed_flush;
-	last->lsn = position_says_log(replied) ? lsn : Max(lsn, Min(replied, plain_max));
+	last->lsn = names_entry ? lsn : Max(lsn, Min(replied, plain_max));
 	return last->lsn;
 }
 
@@ -626,7 +473,7 @@ static void translate_log_reply(void)
 	SyncRepReleaseWaiters();
 	if (flush > MyReplicationSlot->data.confirmed_flush)
 		LogicalConfirmReceivedLocation(flush);
-	slots_confirm(reported.flushed.entry, entries_sent());
+	consumers_confirm((Confirmation){reported.flushed.entry, entries_sent()});
 }
 
 /* The walsender calls the next two methods whenever it has checked for replies. */
@@ -650,6 +497,11 @@ static void check_last_reply(int code, Datum arg)
 {
 	if (code == 0)
 		translate_replies();
+	else if (streams && positions == POSITIONS_LOG && MyReplicationSlot != NULL)
+	{
+		LWLockReleaseAll();
+		undo_untrusted_confirmation();
+	}
 }
 
 static int flush_if_writable(void)
@@ -678,7 +530,7 @@ void walsender_authentication(Port *port, int status)
 	if (status != STATUS_OK || !am_db_walsender || nodedb_shared == NULL ||
 		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_NONE)
 		return;
-	applied_before = nodedb_watermark(PLACEMENT_DEFAULT);
+	slot_commands_init();
 	theirs = PqCommMethods;
 	ours = *theirs;
 	ours.putmessage = put_message;

@@ -11,6 +11,7 @@
 #include "shard_tid.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
+#include "state/replica/replica_status.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/workers.h"
 #include "util/type_oid_range.h"
@@ -322,20 +323,6 @@ static void check_other_node(const Batch *batch, NdNodeId node)
 					 psprintf("Node %u does not answer, and a client has read sizes there.", node));
 }
 
-static List *list_responding_members(void)
-{
-	const NodedbShared *shared = nodedb_shared;
-	List *nodes = NIL;
-
-	LWLockAcquire(shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < shared->n_members; i++)
-		if (!shared->members[i].witness && shared->member_connected[i] &&
-			!shared->member_health[i].seen.silent)
-			nodes = lappend_int(nodes, (int) shared->members[i].node);
-	LWLockRelease(shared->status_lock);
-	return nodes;
-}
-
 static Batch describe_batch(Oid relid)
 {
 	Batch batch = {relid, .key = {size_notes_table_key(relid), .kind = SIZE_NOTE_COUNT}};
@@ -367,7 +354,7 @@ static List *list_covering_marks(const Batch *batch)
 static void check_table(Oid relid, bool updates)
 {
 	Batch batch = describe_batch(relid);
-	List *nodes = list_responding_members();
+	List *nodes = replica_status_responding_nodes();
 	const ListCell *cell;
 
 	batch.updates = updates;

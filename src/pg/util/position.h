@@ -18,8 +18,12 @@
  * Log positions: each entry of the default data group has eight positions. The last one stands for
  * everything that is committed up to and including the entry, and the others for earlier points.
  *
- * Invariant: a position never exceeds the LSN that it stands for on any node (wal_mark.c). When
+ * Invariant: these positions never exceed the LSN that they stand for on any node (wal_mark.c). When
  * PostgreSQL compares the two, it therefore retains or sends too much rather than too little.
+ *
+ * Row positions: the SQL functions that read a cluster-wide slot number each row of an entry.
+ * PostgreSQL never gets such a position, so it can be above all LSNs. A consumer that drops the rows
+ * up to its last position can therefore continue from a plain LSN that release 0.6 has returned.
  */
 #ifndef NODEDB_POSITION_H
 #define NODEDB_POSITION_H
@@ -95,6 +99,13 @@ static inline bool position_follows_end(XLogRecPtr position)
 	return position != 0 && position % POSITION_ENTRY == 0;
 }
 
+/* Whether it is one more than the position of a commit's start or end. */
+static inline bool position_follows_commit(XLogRecPtr position)
+{
+	return position_says_log(position - 1) &&
+		   (position - 1) % POSITION_ENTRY / 8 >= POSITION_COMMIT;
+}
+
 static inline bool position_is_beginning(XLogRecPtr position)
 {
 	return position_says_log(position) && position % POSITION_ENTRY / 8 == POSITION_BEGINNING;
@@ -104,6 +115,37 @@ static inline bool position_is_beginning(XLogRecPtr position)
 static inline uint64 position_entry(XLogRecPtr position)
 {
 	uint64 next = (position + 1) / POSITION_ENTRY;
+
+	return next == 0 ? 0 : next - 1;
+}
+
+/* ---- row positions ---- */
+
+#define POSITION_ROWS_START (UINT64CONST(1) << 62)
+#define POSITION_ROWS (UINT64CONST(1) << 20) /* distance between consecutive entries */
+
+/* Test this first, because a row position can have any remainder. */
+static inline bool position_says_row(XLogRecPtr position)
+{
+	return position >= POSITION_ROWS_START;
+}
+
+/* The rows that do not fit share one position. The next one is the start of the commit. */
+static inline XLogRecPtr position_of_row(uint64 entry, uint64 row)
+{
+	return POSITION_ROWS_START + entry * POSITION_ROWS + Min(row, POSITION_ROWS - 2);
+}
+
+/* The position that covers the whole entry. */
+static inline XLogRecPtr position_after_rows(uint64 entry)
+{
+	return position_of_row(entry + 1, 0);
+}
+
+/* The last entry that the row position covers completely, or 0. */
+static inline uint64 position_entry_of_row(XLogRecPtr position)
+{
+	uint64 next = (position - POSITION_ROWS_START) / POSITION_ROWS;
 
 	return next == 0 ? 0 : next - 1;
 }

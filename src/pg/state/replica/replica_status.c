@@ -55,6 +55,20 @@ bool replica_status_is_connected(NdNodeId node)
 	return member != NULL && nodedb_shared->member_connected[member - nodedb_shared->members];
 }
 
+List *replica_status_responding_nodes(void)
+{
+	const NodedbShared *shared = nodedb_shared;
+	List *nodes = NIL;
+
+	LWLockAcquire(shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < shared->n_members; i++)
+		if (!shared->members[i].witness && shared->member_connected[i] &&
+			!shared->member_health[i].seen.silent)
+			nodes = lappend_int(nodes, (int) shared->members[i].node);
+	LWLockRelease(shared->status_lock);
+	return nodes;
+}
+
 ReplicaCounts replica_status_count(NdGroupId group)
 {
 	NodeGroupReplicas all;

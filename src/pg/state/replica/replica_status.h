@@ -12,6 +12,7 @@
 #include "node/recovery/recovery.h"
 #include "node/placement/replica_goal.h"
 #include "node/routes.h"
+#include "nodes/pg_list.h"
 #include "port/atomics.h"
 
 #define REPLICA_STATUS_MOVES 512
@@ -62,6 +63,9 @@ static inline bool replica_status_has_lost_parts(const RecoveryStatus *recovery)
 	return !recovery->is_running &&
 		   (recovery->report.lost_count > 0 || recovery->report.has_unnamed);
 }
+
+/* The IDs of the data nodes that are connected and not silent, including this one. */
+extern List *replica_status_responding_nodes(void);
 
 /* ---- the caller of these functions holds status_lock ---- */
 

@@ -1,0 +1,47 @@
+/*
+ * consumers.h: which process reads a cluster-wide slot, and what it has confirmed.
+ *
+ * A confirmation is first recorded in its node's shared memory. The slot sync worker writes it into
+ * the slot's row about a second later. A consumer that begins asks the other nodes meanwhile.
+ *
+ * Invariants:
+ * 1. Among nodes that reach each other, a slot has one consumer at a time, which continues exactly
+ *    after the last confirmation. Each registers before it asks, and confirms before it leaves.
+ * 2. A node that does not answer is ignored. The consumer then gets changes again, and misses none.
+ */
+#ifndef NODEDB_DECODING_CONSUMERS_H
+#define NODEDB_DECODING_CONSUMERS_H
+
+#include "nodedb.h"
+
+#include "slots.h"
+#include "state/member/mailbox.h"
+
+typedef struct Confirmation
+{
+	uint64 entry; /* the consumer has everything up to this one */
+	uint64 sent;  /* the last entry from which it was sent changes */
+} Confirmation;
+
+extern Size consumers_shmem_size(void);
+extern void consumers_shmem_init(void *at, bool found);
+
+/* Acquire a local slot. This waits for the slot sync worker, but raises 55006 for a consumer. */
+extern void consumers_acquire_slot(const char *name);
+/*
+ * Become the consumer of the acquired slot, until it is released. Returns the last entry that was
+ * confirmed on any node. Raises 55006 if another node has a consumer.
+ */
+extern uint64 consumers_begin(const ClusterSlot *slot);
+/* Record a confirmation. This does nothing if the acquired slot is node-local. */
+extern void consumers_confirm(Confirmation confirmation);
+/* The highest confirmation on this node since the server started, or zeros. */
+extern Confirmation consumers_confirmed(const char *name, uint64 made);
+
+/*
+ * Serves CALL_SLOT_CONSUMER. The request is the slot's `made` as a u64, and its name. The reply is
+ * `entry` and `sent` as two u64, and the consumer's process ID, or 0, as a u32.
+ */
+extern CallStatus consumers_serve(CallRequest *request, NdBuf *reply);
+
+#endif
