@@ -170,6 +170,17 @@ def no_attempt_reads_the_sequence_values_of_the_one_before(c):
 
 
 @test
+def no_attempt_continues_in_the_cursor_of_the_one_before(c):
+	c.execute(1, "CREATE FUNCTION use_cursor(action text) RETURNS int LANGUAGE plpgsql AS $$"
+				 " DECLARE held refcursor = 'held'; own refcursor; n int; BEGIN CASE action"
+				 " WHEN 'fetch' THEN FETCH held INTO n; WHEN 'move' THEN MOVE held; WHEN 'close' THEN CLOSE held;"
+				 " ELSE OPEN own FOR SELECT 1; FETCH own INTO n; END CASE; RETURN 1; END $$")
+	for action, outcome in (("fetch", "40001"), ("move", "40001"), ("close", "40001"), ("own", "ok")):
+		with Session(c, 1, "DECLARE held CURSOR WITH HOLD FOR SELECT generate_series(1, 4)", *settings()) as session:
+			equal(lose(c, session, simple("UPDATE noisy SET n = use_cursor('%s') WHERE id = 22" % action), ["UPDATE noisy SET n = 10 WHERE id = 22"]), outcome, action)
+
+
+@test
 def the_error_is_that_of_the_last_attempt(c):
 	with Session(c, 1, *settings()) as session:
 		equal(lose(c, session, simple("INSERT INTO item VALUES (501, 'twice')"), ["INSERT INTO item VALUES (502, 'twice')"]), "23505")

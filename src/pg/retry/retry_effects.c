@@ -10,7 +10,7 @@
  *   VOLATILE of PostgreSQL's own, in a list: no effect, or one that the abort undoes, or values that are lost anyhow (sequences)
  *   triggers of PostgreSQL's own (foreign keys, ...)
  *   SET, LOCK, NOTIFY inside of functions
- * Everything else is not: C and untrusted languages (dblink), COPY, session-level advisory locks, setval().
+ * Everything else is not: C and untrusted languages (dblink), COPY, session-level advisory locks, setval(), moving or closing a cursor WITH HOLD.
  *
  * Invariant: what is not known to be safe is not; when too much was called to be noted, neither.
  */
@@ -25,9 +25,12 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "commands/trigger.h"
+#include "common/hashfn.h"
+#include "nodes/memnodes.h"
 #include "nodes/nodes.h"
 #include "nodes/plannodes.h"
 #include "storage/lockdefs.h"
+#include "tcop/pquery.h"
 #include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
@@ -49,10 +52,33 @@ static uint64 pinned[FirstNormalObjectId / 64];	/* a bit for each of PostgreSQL'
 static Noted functions;			/* the others */
 static Noted relations;
 static const char *utility;		/* the first that is not safe */
+static MemoryContext all_portals;	/* the parent of the portals' memory contexts */
+static uint64 held_cursors;		/* hash_held_cursors() before the attempt */
+
+/*
+ * A hash of the names and positions of the cursors from earlier transactions. PL/pgSQL moves a cursor without calling any hook. PostgreSQL does not
+ * export its list of portals, but each has a memory context with its name.
+ */
+static uint64
+hash_held_cursors(void)
+{
+	uint64		hash = 0;
+
+	for (MemoryContext context = all_portals->firstchild; context != NULL; context = context->nextchild)
+	{
+		Portal		portal = context->ident != NULL ? GetPortalByName(context->ident) : NULL;
+
+		if (portal != NULL && portal->holdStore != NULL && (portal->cursorOptions & CURSOR_OPT_HOLD) != 0)
+			hash += hash_bytes_extended((const uint8 *) portal->name, (int) strlen(portal->name), 2 * portal->portalPos + portal->atEnd);
+	}
+	return hash;
+}
 
 void
 retry_watch_begin(void)
 {
+	all_portals = ActivePortal->portalContext->parent;
+	held_cursors = hash_held_cursors();
 	memset(pinned, 0, sizeof(pinned));
 	functions.n = relations.n = 0;
 	functions.overflow = relations.overflow = false;
@@ -211,6 +237,8 @@ retry_watch_verdict(void)
 		return utility;
 	if (sequence_use_has_replaced_input())
 		return "currval() or lastval() and then nextval()";
+	if (hash_held_cursors() != held_cursors)
+		return "a cursor WITH HOLD";
 	if (functions.overflow || relations.overflow)
 		return "too many functions or tables to check";
 	for (int i = 0; i < functions.n; i++)
