@@ -1,12 +1,14 @@
 /*
- * row_type_keys.c: refuses a change of a row type that would invalidate a key (row_type_keys.h).
+ * row_type_keys.c: protects the keys that contain a changed row type (row_type_keys.h).
  *
- * Invariant: this reads only catalogs, so it waits for no table while it holds the schema lock.
+ * Invariant: the command holds the schema lock by now, so this waits for a table only if the keys of
+ * its row locks change. The common commands have locked such a table in advance (classify.c).
  */
 #include "row_type_keys.h"
 
 #include "ddl.h"
 #include "dependents.h"
+#include "table_locks.h"
 
 #include "capture/writeset_internal.h"
 #include "scope.h"
@@ -74,26 +76,32 @@ pg_noreturn static void refuse_change(const FieldChange *change, const char *key
 			 errhint("%s", hint)));
 }
 
-static void check_indexes(const FieldChange *change, Oid table)
+/* Returns whether the type can be in the keys of row locks. Without a key, they use the whole row. */
+static bool check_indexes(const FieldChange *change, Oid table)
 {
 	SysScanDesc scan =
 		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, table);
+	bool has_key = false;
+	bool is_in_key = false;
 	HeapTuple row;
 
 	while (HeapTupleIsValid(row = systable_getnext(scan)))
 	{
 		Form_pg_index index = (Form_pg_index) GETSTRUCT(row);
+		bool has_type = key_has_type(change, table, index->indkey.values, index->indnkeyatts,
+									 read_expressions(scan, row, Anum_pg_index_indexprs));
 		FormData_pg_class class;
 
-		if (key_has_type(change, table, index->indkey.values, index->indnkeyatts,
-						 read_expressions(scan, row, Anum_pg_index_indexprs)) &&
-			nodedb_pg_class(index->indexrelid, &class) && !class.relispartition &&
+		has_key = has_key || ddl_index_names_all_rows(row);
+		is_in_key = is_in_key || (has_type && index->indisunique);
+		if (has_type && nodedb_pg_class(index->indexrelid, &class) && !class.relispartition &&
 			(class.relam == HASH_AM_OID || !keeps_order(change)))
 			refuse_change(
 				change, "index", index->indexrelid,
 				"Drop the index or its constraint, and create it again after the change.");
 	}
 	catalog_scan_end(scan);
+	return is_in_key || !has_key;
 }
 
 static void check_partition_key(const FieldChange *change, Oid table)
@@ -131,7 +139,9 @@ static void check_field(const ObjectAddress *field, bool is_added)
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 		{
 			check_partition_key(&change, lfirst_oid(cell));
-			check_indexes(&change, lfirst_oid(cell));
+			if (check_indexes(&change, lfirst_oid(cell)) && lfirst_oid(cell) != field->objectId &&
+				nodedb_relid_is_distributed(lfirst_oid(cell)))
+				ddl_lock_changed_keys(lfirst_oid(cell));
 		}
 }
 

@@ -104,8 +104,7 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
-/* Whether the index gives every row a key for its locks. */
-static bool names_all_rows(HeapTuple row)
+bool ddl_index_names_all_rows(HeapTuple row)
 {
 	Form_pg_index form = (Form_pg_index) GETSTRUCT(row);
 	bool is_null;
@@ -166,7 +165,7 @@ static bool changes_row_keys(const IndexStmt *stmt, Oid relid)
 		const char *own_name = get_rel_name(form->indexrelid);
 		bool comes_first = form->indisprimary || (own_name != NULL && strcmp(own_name, name) < 0);
 
-		changes = !comes_first || !names_all_rows(row);
+		changes = !comes_first || !ddl_index_names_all_rows(row);
 	}
 	catalog_scan_end(scan);
 	return changes;
@@ -474,6 +473,13 @@ void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid)
 		return;
 	if (table_locks_acquire(relid, AccessExclusiveLock, wait_of(c)))
 		writeset_relation_lock(relid, AccessExclusiveLock);
+}
+
+void ddl_lock_changed_keys(Oid relid)
+{
+	if (table_locks_acquire(relid, ExclusiveLock,
+							cluster_runs_0_7() ? TABLE_LOCK_YIELD : TABLE_LOCK_QUEUE))
+		writeset_relation_lock(relid, ExclusiveLock);
 }
 
 void ddl_lock_as_taken(const DdlCommand *c)
