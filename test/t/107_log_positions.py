@@ -401,6 +401,17 @@ def a_slot_must_fit_the_pending_settings(c):
 
 
 @test
+def a_node_creates_no_slot_that_its_own_pending_settings_forbid(c):
+    c.execute(2, "ALTER SYSTEM SET wal_level = replica")
+    with c.connect(1) as session:
+        session.execute("SET nodedb.commit_timeout = '4s'")
+        session.execute("CALL nodedb.create_slot('pending', 'test_decoding')")
+    equal([slot_count(c, node, "pending") for node in c], ["1", "0", "1"])
+    c.execute(2, "ALTER SYSTEM RESET wal_level")
+    c.execute(1, "SELECT nodedb.drop_slot('pending')")
+
+
+@test
 def a_slot_of_the_same_name_is_another_one(c):
     """Dropped by one node, and made again at once by another."""
     c.execute(1, "CREATE TABLE again (id int); CREATE PUBLICATION again FOR TABLE again")

@@ -30,6 +30,7 @@
 #include "state/replica/whole_node.h"
 #include "state/member/databases.h"
 #include "internal.h"
+#include "operate/settings/settings.h"
 #include "placement.h"
 #include "lsn_map.h"
 #include "shmem.h"
@@ -272,6 +273,9 @@ static void create_local_slot(const Slot *slot)
 {
 	if (!wal_reaches(0) || !drop_local_slot(slot))
 		return;
+	background_begin();
+	settings_check_new_slot(slot->name);
+	background_commit();
 	(void) in_transaction(slot,
 						  "SELECT pg_catalog.pg_create_logical_replication_slot("
 						  "$1::pg_catalog.name, $4::pg_catalog.name)",
