@@ -28,6 +28,7 @@ static void at_xact(XactEvent event, void *arg)
 	/* These only act when the transaction has ended, and do not depend on each other. */
 	token_sweep_at_xact(event); /* starts a sweep after enough drops */
 	slots_at_xact(event);		/* has the slot sync worker started for a new slot */
+	consumers_at_xact(event);	/* confirms or restores the changes that were read from a slot */
 	aside_list_at_xact(event);	/* announces indexes that were set aside */
 	locality_at_xact(event);	/* ends a move's claim on table locks */
 	settings_at_xact(event);	/* has changed settings written to the files */

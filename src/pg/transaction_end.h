@@ -20,6 +20,7 @@ extern void applier_at_xact(XactEvent event);
 extern void aside_list_at_xact(XactEvent event);
 extern void bulk_applier_at_xact(XactEvent event);
 extern void catalog_guard_at_xact(XactEvent event);
+extern void consumers_at_xact(XactEvent event);
 extern void database_cleanup_at_xact(XactEvent event);
 extern void direct_heap_at_xact(XactEvent event);
 extern void drain_exit_at_xact(XactEvent event);

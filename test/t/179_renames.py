@@ -56,7 +56,8 @@ def a_change_of_a_type_gives_way_to_a_writer_of_two_tables(c):
 def no_change_of_a_tables_row_type_voids_row_locks(c):
     make(c, "CREATE ROLE leaver; CREATE TYPE gone AS ENUM (); ALTER TYPE gone OWNER TO leaver;"
          "CREATE TABLE base (a int, b int, g gone); CREATE VIEW base_view AS SELECT 1 AS a;"
-         "CREATE TABLE history (old base, s base_view); INSERT INTO history VALUES ('(1,2,)', '(1)');"
+         "CREATE TABLE history (old base, s base_view);"
+         "INSERT INTO history VALUES ('(1,2,)', '(1)');"
          "CREATE TABLE keyed (id int PRIMARY KEY, old base); INSERT INTO keyed VALUES (1)")
     commands = ("ALTER TABLE base ADD c int", "ALTER TABLE base DROP b",
                 "DROP OWNED BY leaver CASCADE",

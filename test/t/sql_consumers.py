@@ -84,6 +84,14 @@ def one_node_advances_to_what_another_has_shown(c):
 
 
 @test
+def a_call_returns_all_earlier_commits_under_load(c):
+    with new_slot(c, "fresh") as slot, Load(c, [2], "INSERT INTO t DEFAULT VALUES"):
+        for node in list(c) * 5:
+            row, = insert(c, "u")
+            assert row in rows_in(read(c, node, "get", slot))
+
+
+@test
 def a_plain_lsn_must_be_of_the_same_node(c):
     with new_slot(c, "plain") as slot:
         early = insert(c, "tu")
@@ -98,8 +106,10 @@ def a_plain_lsn_must_be_of_the_same_node(c):
         assert early[0] in shown and set(shown) <= set(early), shown
         equal(advance(c, 1, slot, lsn), lsn)
         equal(sorted(shown + rows_in(read(c, 2, "peek", slot))), sorted(early + late))
-        c.execute(1, "SELECT pg_replication_slot_advance($1, pg_current_wal_insert_lsn())", slot)
-        equal(read(c, 2, "peek", slot), [])
+        for limit in "pg_current_wal_lsn()", "pg_current_wal_flush_lsn() + 1", "'FFFF/FFFFFFFF'":
+            insert(c, "tu")
+            c.execute(1, f"SELECT pg_replication_slot_advance($1, {limit})", slot)
+            equal(read(c, 2, "peek", slot), [], limit)
 
 
 @test
@@ -150,7 +160,7 @@ def plugins_print_positions_that_any_node_accepts(c):
 
 
 @test
-def an_error_consumes_nothing_and_a_rollback_restores_nothing(c):
+def an_error_consumes_nothing_and_a_readers_rollback_restores_nothing(c):
     with new_slot(c, "errors") as slot, c.connect(1) as session:
         rows = insert(c, "t")
         session.execute("DO $$ BEGIN PERFORM pg_logical_slot_get_changes('errors', NULL, NULL,"
@@ -161,6 +171,40 @@ def an_error_consumes_nothing_and_a_rollback_restores_nothing(c):
             "SELECT lsn, data FROM pg_logical_slot_get_changes($1, NULL, NULL)", slot)), rows)
         session.execute("ROLLBACK")
         equal(read(c, 2, "get", slot), [])
+
+
+@test
+def changes_that_a_failed_transaction_was_to_store_come_again(c):
+    store = ("INSERT INTO sink SELECT data FROM pg_logical_slot_get_changes('stored', NULL, NULL)"
+             " WHERE data ~ '^table public.[tu]:'")
+    c.execute(1, "CREATE TABLE sink (data text)")
+    with new_slot(c, "stored") as slot, c.connect(1) as session:
+        rows = insert(c, "tu")
+        session.execute("BEGIN;" + store)
+        session.execute(store)
+        equal(session.value("SELECT count(*) FROM sink"), "2")
+        equal(read(c, 2, "peek", slot), [])
+        fails("22012", session.execute, "SELECT 1 / 0")
+        session.execute("ROLLBACK")
+        for node in reversed(list(c)):
+            c.execute(node, store)
+        equal(sorted(ids(text for text, in c.execute(1, "TABLE sink"))), rows)
+
+
+@test
+def a_session_that_never_commits_still_frees_wal(c):
+    with new_slot(c, "open") as slot, c.connect(1) as session:
+        confirmed = "SELECT confirmed FROM nodedb.slots WHERE name = 'open'"
+        before = c.value(2, confirmed)
+        insert(c, "t")
+        lsn = c.value(1, "SELECT pg_current_wal_lsn()")
+        session.execute("BEGIN")
+        for _ in range(2):
+            session.execute("SELECT FROM pg_logical_slot_get_changes($1, NULL, NULL)", slot)
+            insert(c, "t")
+        equal(c.value(1, "SELECT confirmed_flush_lsn >= $1 FROM pg_replication_slots"
+                      " WHERE slot_name = $2", lsn, slot), "t")
+        poll("the confirmation", lambda: c.value(2, confirmed) != before)
 
 
 @long_test

@@ -5,11 +5,15 @@
 
 #include "state/member/cluster_version.h"
 #include "state/replica/replica_status.h"
+#include "state/worker/workers.h"
+#include "transaction_end.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
 
+#include "access/xact.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
+#include "utils/memutils.h"
 
 #define CALL_TIMEOUT_MS 2000
 #define ACQUIRE_POLL_MS 2
@@ -21,7 +25,19 @@ typedef struct Consumer
 	uint64 made;
 	int pid; /* it is still the consumer while it has acquired the slot */
 	Confirmation confirmed;
+	uint64 tentative; /* an entry, or 0 */
+	Latch *publisher; /* of the slot sync worker */
 } Consumer;
+
+/* A tentative confirmation of the current transaction. */
+typedef struct Pending
+{
+	int index;
+	uint64 made;
+	Confirmation confirmation;
+} Pending;
+
+static List *pending = NIL; /* in TopTransactionContext */
 
 static struct
 {
@@ -82,6 +98,7 @@ static Consumer find_consumer(const char *name, uint64 made)
 		if (record.made != made || strcmp(NameStr(record.slot), name) != 0)
 			continue;
 		raise_confirmation(&found.confirmed, record.confirmed);
+		found.tentative = Max(found.tentative, record.tentative);
 		if (holder == record.pid)
 			found.pid = holder;
 	}
@@ -90,6 +107,13 @@ static Consumer find_consumer(const char *name, uint64 made)
 
 Confirmation consumers_confirmed(const char *name, uint64 made)
 {
+	for (int i = 0; worker_own_kind() == WORKER_SLOTS && i < max_replication_slots; i++)
+	{
+		SpinLockAcquire(&shared->lock);
+		if (shared->consumers[i].made == made)
+			shared->consumers[i].publisher = MyLatch;
+		SpinLockRelease(&shared->lock);
+	}
 	return find_consumer(name, made).confirmed;
 }
 
@@ -97,7 +121,7 @@ void consumers_confirm(Confirmation confirmation)
 {
 	Consumer *mine = &shared->consumers[ReplicationSlotIndex(MyReplicationSlot)];
 
-	/* Only the holder of the slot changes its record. */
+	/* Only the holder of the slot changes these two fields. */
 	if (mine->pid != MyProcPid ||
 		strcmp(NameStr(mine->slot), NameStr(MyReplicationSlot->data.name)) != 0)
 		return;
@@ -105,6 +129,67 @@ void consumers_confirm(Confirmation confirmation)
 	raise_confirmation(&mine->confirmed, confirmation);
 	SpinLockRelease(&shared->lock);
 }
+
+/* ---- tentative confirmations ---- */
+
+static void settle(const Pending *own, bool counts)
+{
+	Consumer *record = &shared->consumers[own->index];
+	Latch *publisher = NULL;
+
+	SpinLockAcquire(&shared->lock);
+	if (record->made == own->made && counts)
+	{
+		publisher = own->confirmation.sent > record->confirmed.entry ? record->publisher : NULL;
+		raise_confirmation(&record->confirmed, own->confirmation);
+	}
+	if (record->made == own->made && record->tentative <= own->confirmation.entry)
+		record->tentative = 0;
+	SpinLockRelease(&shared->lock);
+	if (publisher != NULL)
+		SetLatch(publisher);
+}
+
+static void settle_all(bool counts)
+{
+	ListCell *cell;
+
+	foreach (cell, pending)
+		settle(lfirst(cell), counts);
+	pending = NIL;
+}
+
+void consumers_confirm_in_sql(Confirmation confirmation, bool is_tentative)
+{
+	int index = ReplicationSlotIndex(MyReplicationSlot);
+	Pending own = {index, shared->consumers[index].made, confirmation};
+	MemoryContext caller;
+
+	/* A client may never end its transaction. */
+	if (!TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		settle_all(true);
+	if (!is_tentative)
+	{
+		settle(&own, true);
+		return;
+	}
+	caller = MemoryContextSwitchTo(TopTransactionContext);
+	pending = lappend(pending, memcpy(palloc(sizeof(own)), &own, sizeof(own)));
+	MemoryContextSwitchTo(caller);
+	SpinLockAcquire(&shared->lock);
+	shared->consumers[index].tentative = confirmation.entry;
+	SpinLockRelease(&shared->lock);
+}
+
+void consumers_at_xact(XactEvent event)
+{
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_PREPARE)
+		settle_all(true);
+	else if (event == XACT_EVENT_ABORT)
+		settle_all(!TransactionIdIsValid(GetTopTransactionIdIfAny()));
+}
+
+/* ---- acquiring ---- */
 
 static bool is_held_without_consumer(const char *name)
 {
@@ -136,29 +221,27 @@ CallStatus consumers_serve(CallRequest *request, NdBuf *reply)
 		return CALL_UNSUPPORTED;
 	memcpy(name, request->body.p, length);
 	consumer = find_consumer(name, made);
-	nd_buf_u64(reply, consumer.confirmed.entry);
-	nd_buf_u64(reply, consumer.confirmed.sent);
+	nd_buf_u64(reply, Max(consumer.confirmed.entry, consumer.tentative));
 	nd_buf_u32(reply, (uint32) consumer.pid);
 	return CALL_OK;
 }
 
-static Confirmation ask_node(NdNodeId node, const char *name, uint64 made)
+static uint64 ask_node(NdNodeId node, const char *name, uint64 made)
 {
 	NodeCall call = {.command = CALL_SLOT_CONSUMER,
 					 .node = node,
 					 .timeout_ms = CALL_TIMEOUT_MS,
 					 .needs_connection = true};
 	NdBuf *request = mailbox_begin();
-	Confirmation confirmed;
+	uint64 confirmed;
 	NdReader reply;
 	uint32 pid;
 
 	nd_buf_u64(request, made);
 	nd_buf_bytes(request, name, strlen(name));
 	if (mailbox_call(call, false, &reply) != NULL)
-		return (Confirmation){0};
-	confirmed.entry = nd_read_u64(&reply);
-	confirmed.sent = nd_read_u64(&reply);
+		return 0;
+	confirmed = nd_read_u64(&reply);
 	pid = nd_read_u32(&reply);
 	if (pid != 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
@@ -171,19 +254,27 @@ static Confirmation ask_node(NdNodeId node, const char *name, uint64 made)
 uint64 consumers_begin(const ClusterSlot *slot)
 {
 	const char *name = NameStr(MyReplicationSlot->data.name);
-	Consumer mine = {.slot = MyReplicationSlot->data.name,
-					 .made = slot->made,
-					 .pid = MyProcPid,
-					 .confirmed = consumers_confirmed(name, slot->made)};
+	Consumer *mine = &shared->consumers[ReplicationSlotIndex(MyReplicationSlot)];
+	bool is_new = mine->made != slot->made || strcmp(NameStr(mine->slot), name) != 0;
 	List *nodes = cluster_runs_0_7() ? replica_status_responding_nodes() : NIL;
+	Consumer here;
+	uint64 done;
 	ListCell *cell;
 
 	SpinLockAcquire(&shared->lock);
-	shared->consumers[ReplicationSlotIndex(MyReplicationSlot)] = mine;
+	if (is_new)
+		*mine = (Consumer){.slot = MyReplicationSlot->data.name, .made = slot->made};
+	mine->pid = MyProcPid;
+	raise_confirmation(&mine->confirmed, (Confirmation){.entry = slot->confirmed});
 	SpinLockRelease(&shared->lock);
+	here = find_consumer(name, slot->made);
+	done = Max(here.confirmed.entry, here.tentative);
 	foreach (cell, nodes)
-		if ((NdNodeId) lfirst_int(cell) != nodedb_shared->self)
-			consumers_confirm(ask_node((NdNodeId) lfirst_int(cell), name, slot->made));
-	consumers_confirm((Confirmation){.entry = slot->confirmed});
-	return consumers_confirmed(name, slot->made).entry;
+	{
+		NdNodeId node = (NdNodeId) lfirst_int(cell);
+		uint64 there = node != nodedb_shared->self ? ask_node(node, name, slot->made) : 0;
+
+		done = Max(done, there);
+	}
+	return done;
 }

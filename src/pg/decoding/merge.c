@@ -119,7 +119,7 @@ void merge_hold(LogicalDecodingContext *ctx, XLogRecordBuffer *buf,
 
 	publish_catalog_changes(ctx, buf, commit);
 	held->xid = XLogRecGetXid(buf->record);
-	held->commit_lsn = buf->origptr;
+	held->commit_lsn = marks[0].is_barrier ? InvalidXLogRecPtr : buf->origptr;
 	held->commit_time = has_origin ? commit->origin_timestamp : commit->xact_time;
 	held->origin = XLogRecGetOrigin(buf->record);
 	held->origin_lsn = has_origin ? commit->origin_lsn : InvalidXLogRecPtr;

@@ -46,7 +46,7 @@ extern bool merge_decode_running(LogicalDecodingContext *ctx, XLogRecordBuffer *
 /* Where the batch's first commit record starts and its last one ends, or 0 if it is empty. */
 extern XLogRecPtr merge_first_lsn(void);
 extern XLogRecPtr merge_last_lsn(void);
-/* Where the transaction's own commit record starts. */
+/* Where the transaction's own commit record starts, or 0 for a barrier, which has no changes. */
 extern XLogRecPtr merge_commit_lsn(const HeldTransaction *held);
 
 /*

@@ -34,6 +34,7 @@
 #include "placement.h"
 #include "lsn_map.h"
 #include "shmem.h"
+#include "util/monotonic.h"
 #include "util/slot_wal.h"
 #include "slots.h"
 #include "state/commit/wal_mark.h"
@@ -52,7 +53,7 @@
 
 #define ROUND_MS 1000
 #define FAILED_MS 10000
-#define ROUNDS_PATIENT 60
+#define THOROUGH_MS 60000 /* between the rounds that also do small amounts of work */
 #define SETTLE_MS 10
 #define ENTRIES_AHEAD 200000	 /* headroom for entries without a commit */
 #define ENTRIES_UNMERGED 10000	 /* entries without a barrier, while no consumer asks for one */
@@ -158,8 +159,8 @@ typedef struct Slot
 	uint64 begins; /* the latest start entry of any node */
 } Slot;
 
-static uint32 rounds = 0;
-static Slot *slots; /* in the context of the round */
+static bool is_thorough; /* the current round */
+static Slot *slots;		 /* in the context of the round */
 static int n_slots;
 
 static void read_rows(void *arg)
@@ -340,7 +341,7 @@ static void handle_lost_slot(const Slot *slot, const ReplicationSlot *here)
 static void advance_local_slot(const Slot *slot, ReplicationSlot *here)
 {
 	XLogRecPtr target = Min(lsn_map_find(&lsn_map, slot->confirmed), GetFlushRecPtr(NULL));
-	uint64 worth = rounds % ROUNDS_PATIENT == 0 ? 1 : (uint64) wal_segment_size;
+	uint64 worth = is_thorough ? 1 : (uint64) wal_segment_size;
 	bool is_behind;
 
 	SpinLockAcquire(&here->mutex);
@@ -360,8 +361,7 @@ static void advance_local_slot(const Slot *slot, ReplicationSlot *here)
  */
 static void publish_confirmed(const Slot *slot)
 {
-	uint64 unpublished_max =
-		rounds % ROUNDS_PATIENT == 0 ? 2 * (uint64) n_slots + 2 : ENTRIES_UNPUBLISHED;
+	uint64 unpublished_max = is_thorough ? 2 * (uint64) n_slots + 2 : ENTRIES_UNPUBLISHED;
 	Confirmation confirmed = consumers_confirmed(slot->name, slot->made);
 
 	if (confirmed.entry > slot->confirmed &&
@@ -487,17 +487,26 @@ static void try_sync_slot(Slot *slot, MemoryContext context)
 
 void nodedb_slots_main(Oid database, MemoryContext context)
 {
-	for (;; rounds++)
+	uint64 next_map_ms = 0;
+	uint64 next_thorough_ms = 0;
+
+	/* A confirmation from an SQL function starts a round early. */
+	for (;;)
 	{
+		uint64 now_ms = monotonic_ms();
 		bool done = true;
 
+		is_thorough = now_ms >= next_thorough_ms;
+		if (is_thorough)
+			next_thorough_ms = now_ms + THOROUGH_MS;
 		MemoryContextSwitchTo(context);
 		MemoryContextReset(context);
 		if (pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING)
 		{
 			if (database == DATABASE_ID_HOME && !wal_reaches(ENTRIES_AHEAD))
 				wal_lengthen();
-			(void) background_try(update_lsn_map, NULL, context);
+			if (now_ms >= next_map_ms && background_try(update_lsn_map, NULL, context))
+				next_map_ms = now_ms + ROUND_MS;
 			pgstat_report_activity(STATE_RUNNING, "synchronizing replication slots");
 			done = background_try(read_slots, context, context);
 			if (done && n_slots == 0 && database != DATABASE_ID_HOME)

@@ -6,12 +6,13 @@
  *
  * Invariants:
  * 1. With the same limits, a call that consumes covers what a call that peeks has shown, on any node.
- * 2. A call confirms only after it has read everything, so an error consumes nothing. As in
- *    PostgreSQL, a rollback does not undo the confirmation.
- * 3. The local slot never moves into a batch, whose numbers it would change (merge.h).
+ * 2. A call confirms only after it has read everything, so an error in it consumes nothing.
+ * 3. The local slot never passes a tentative confirmation. It never moves into a batch either, whose
+ *    numbers it would change (merge.h).
  */
 #include "barrier.h"
 #include "consumers.h"
+#include "current_lsn.h"
 #include "entries.h"
 #include "merge.h"
 #include "shmem.h"
@@ -20,6 +21,7 @@
 #include "util/monotonic.h"
 #include "util/position.h"
 
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "access/xlog_internal.h"
 #include "access/xlogutils.h"
@@ -33,6 +35,7 @@
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/pg_lsn.h"
+#include "utils/resowner.h"
 
 #define BARRIER_POLL_MS 2
 #define NO_LIMIT PG_UINT64_MAX
@@ -47,6 +50,7 @@ extern Datum slots_peek_binary_changes(PG_FUNCTION_ARGS);
 typedef struct Reading
 {
 	const char *slot;
+	uint64 made;	 /* see slots.h */
 	XLogRecPtr upto; /* the argument: a position of any kind, or 0 */
 	bool consumes;
 	bool is_binary;
@@ -55,26 +59,13 @@ typedef struct Reading
 	int64 rows;
 	int64 rows_max;
 	uint64 entry_max;
-	XLogRecPtr end_lsn; /* the commits that start before it are read */
+	XLogRecPtr lsn_max; /* no commit that starts at or after it is read */
+	XLogRecPtr end_lsn; /* decoding ends here, or with the batch that is open here */
 } Reading;
 
 static Reading reading;
 
 /* ---- limits ---- */
-
-/* Appliers do not wait for their WAL to be flushed, and only flushed WAL can be decoded. */
-static XLogRecPtr flush_all_wal(void)
-{
-	XLogRecPtr end = GetXLogInsertRecPtr();
-
-	/* The next record would follow a page header, which has not been written. */
-	if (XLogSegmentOffset(end, wal_segment_size) == SizeOfXLogLongPHD)
-		end -= SizeOfXLogLongPHD;
-	else if (end % XLOG_BLCKSZ == SizeOfXLogShortPHD)
-		end -= SizeOfXLogShortPHD;
-	XLogFlush(end);
-	return end;
-}
 
 /*
  * Whether pg_current_wal_lsn() or its like can have returned the LSN on this node, since the slot's
@@ -108,16 +99,18 @@ static void set_limits(void)
 {
 	XLogRecPtr upto = reading.upto;
 
-	reading.end_lsn = flush_all_wal();
-	reading.entry_max = NO_LIMIT;
-	if (upto == InvalidXLogRecPtr)
+	reading.end_lsn = current_lsn_flush();
+	reading.entry_max = reading.lsn_max = NO_LIMIT;
+	/* People write FF/FFFFFFFF or the like for "everything". */
+	if (upto == InvalidXLogRecPtr ||
+		(!position_says_row(upto) && (uint32) upto == PG_UINT32_MAX && upto > reading.end_lsn))
 		return;
 	if (position_says_row(upto))
 		reading.entry_max = position_entry_of_row(upto);
 	else if (position_says_log(upto) && position_entry(upto) <= barrier_watermark_sum())
 		reading.entry_max = position_entry(upto);
-	else if (is_local_lsn(upto, reading.end_lsn))
-		reading.end_lsn = Min(upto, reading.end_lsn);
+	else if (is_local_lsn(upto - (upto % 8 == 1), reading.end_lsn)) /* or the byte after one */
+		reading.lsn_max = reading.end_lsn = Min(upto, reading.end_lsn);
 	else
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -130,7 +123,7 @@ static void set_limits(void)
 
 static bool accepts_entry(uint64 entry, XLogRecPtr lsn)
 {
-	return entry <= reading.entry_max && lsn < reading.end_lsn && reading.rows < reading.rows_max;
+	return entry <= reading.entry_max && lsn < reading.lsn_max && reading.rows < reading.rows_max;
 }
 
 /* ---- decoding ---- */
@@ -201,10 +194,12 @@ static XLogRecPtr decode_to_limit(LogicalDecodingContext *ctx)
 static void confirm_stream(XLogRecPtr reached)
 {
 	uint64 last = entries_last();
-	XLogRecPtr lsn = entries_lsn(last, reached);
+	XLogRecPtr lsn;
 
 	/* Without a plugin, no entry is known to be empty. */
-	consumers_confirm((Confirmation){last, reading.result != NULL ? entries_sent() : last});
+	consumers_confirm_in_sql((Confirmation){last, reading.result != NULL ? entries_sent() : last},
+							 reading.rows > 0 || TransactionIdIsValid(GetTopTransactionIdIfAny()));
+	lsn = entries_lsn(consumers_confirmed(reading.slot, reading.made).entry, reached);
 	if (lsn < MyReplicationSlot->data.confirmed_flush)
 		return;
 	LogicalConfirmReceivedLocation(lsn);
@@ -232,6 +227,7 @@ static void begin_stream(void)
 		refuse_missing_changes();
 	if (!slot.uses_barriers && slots_need_barriers())
 		slots_refuse_added_groups(reading.slot);
+	reading.made = slot.made;
 	done = consumers_begin(&slot);
 	if (done < slot.begins)
 		refuse_missing_changes();
@@ -265,6 +261,10 @@ static void read_acquired_slot(void)
 
 static void read_slot(void)
 {
+	/* Each decoded transaction runs in a subtransaction, whose end replaces these. */
+	MemoryContext caller = CurrentMemoryContext;
+	ResourceOwner owner = CurrentResourceOwner;
+
 	CheckLogicalDecodingRequirements();
 	slots_await_earlier_commits();
 	consumers_acquire_slot(reading.slot);
@@ -280,6 +280,8 @@ static void read_slot(void)
 			ReplicationSlotRelease();
 	}
 	PG_END_TRY();
+	MemoryContextSwitchTo(caller);
+	CurrentResourceOwner = owner;
 }
 
 /* ---- the functions ---- */

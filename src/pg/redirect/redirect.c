@@ -60,7 +60,7 @@ extern Replacement listing_index_definition, listing_partition_tree;
 extern Replacement messages_emit, messages_set_origin;
 /* decoding/functions.c */
 extern Replacement slots_create_local, slots_advance, slots_get_changes, slots_get_binary_changes,
-	slots_peek_changes, slots_peek_binary_changes;
+	slots_peek_changes, slots_peek_binary_changes, current_lsn_written, current_lsn_flushed;
 /* sizes.c */
 extern Replacement sizes_relation_size, sizes_table_size, sizes_indexes_size,
 	sizes_total_relation_size, sizes_relation_filepath;
@@ -153,6 +153,8 @@ static const Redirection redirections[] = {
 	{F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES, slots_get_binary_changes, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_PEEK_CHANGES, slots_peek_changes, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_PEEK_BINARY_CHANGES, slots_peek_binary_changes, SINCE_0_7},
+	{F_PG_CURRENT_WAL_LSN, current_lsn_written, SINCE_0_7},
+	{F_PG_CURRENT_WAL_FLUSH_LSN, current_lsn_flushed, SINCE_0_7},
 };
 
 static PGFunction originals[lengthof(redirections)];
