@@ -59,14 +59,17 @@ static void end(Shipment **at)
 	nd_free(s);
 }
 
-static void fail(NodeGroup *g, Shipment *s, const char *why, uint32_t pause)
+static void retry_later(const Node *n, Shipment *s, uint32_t pause)
 {
-	Node	   *n = g->node;
-
-	node__log(n, 2, "group %u: node %u needs truncated log entries, but could not be sent a snapshot: %s", g->id, s->to, why);
 	let_go(s);
 	s->state = SHIP_FAILED;
 	s->until_tick = n->tick + pause * n->config.election_ticks;
+}
+
+static void fail(NodeGroup *g, Shipment *s, const char *why)
+{
+	node__log(g->node, 2, "group %u: node %u needs truncated log entries, but could not be sent a snapshot: %s", g->id, s->to, why);
+	retry_later(g->node, s, PAUSE);
 }
 
 static void restart(const Node *n, Shipment *s)
@@ -156,7 +159,7 @@ static void take_turn(NodeGroup *g, Shipment *s)
 		nd_buf_free(&s->checkpoint);
 		nd_buf_init(&s->checkpoint);
 		if (!node__log_lost(n, status) && status != ND_NOMEM && status != ND_BUSY)
-			fail(g, s, nd_status_text(status), PAUSE);
+			fail(g, s, nd_status_text(status));
 	}
 }
 
@@ -267,7 +270,7 @@ void node__ship_ticks(NodeGroup *g)
 			continue;
 		}
 		if (s->state == SHIP_SENDING && n->tick - s->heard_tick >= PATIENCE * n->config.election_ticks)
-			fail(g, s, "the node does not respond", PAUSE);
+			fail(g, s, "the node does not respond");
 		else if (s->state == SHIP_SENDING && n->tick - s->heard_tick >= n->config.election_ticks &&
 				 n->tick - s->asked_tick >= n->config.election_ticks)
 			s->offer_due = true;
@@ -332,9 +335,13 @@ void node__take_snapshot_ack(NodeGroup *g, NdNodeId from, const WireSnapshotAck 
 			break;
 		case WIRE_SNAPSHOT_REFUSED:
 			if (g->certifier != NULL)
-				fail(g, s, "its tables are too old, so it needs a copy of another node", PATIENCE);
+			{
+				/* This is part of every join, so it is no warning. */
+				node__log(g->node, 1, "group %u: node %u needs a node copy, because the log lacks its next entries", g->id, s->to);
+				retry_later(g->node, s, PATIENCE);
+			}
 			else
-				fail(g, s, "the node refused the snapshot", PAUSE);
+				fail(g, s, "the node refused the snapshot");
 			break;
 	}
 }
