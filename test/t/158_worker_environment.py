@@ -221,6 +221,15 @@ def own_queries_may_use_views_that_the_session_may_not(c):
 
 
 @test
+def errors_that_nodedb_expects_do_not_trigger_exit_on_error(c):
+    with c.connect(1, timeout=60) as session:
+        session.execute("SET exit_on_error = on")
+        for command in "NOTIFY strict", "CREATE DATABASE strict", "DROP DATABASE strict":
+            session.execute(command)
+        equal(session.value("SHOW exit_on_error"), "on")
+
+
+@test
 def owner_stores_a_role_for_the_database(c):
     c.execute(1, "CREATE ROLE app LOGIN")
     c.execute(1, "CREATE DATABASE shop OWNER app")

@@ -23,6 +23,7 @@
 
 #include "catalog/pg_database.h"
 #include "commands/async.h"
+#include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
@@ -31,8 +32,10 @@
 bool notify_is_pending(void)
 {
 	MemoryContext context = CurrentMemoryContext;
+	bool exits_on_error = ExitOnAnyError;
 	volatile bool found = false;
 
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		AtPrepare_Notify();
@@ -44,6 +47,7 @@ bool notify_is_pending(void)
 		found = true;
 	}
 	PG_END_TRY();
+	ExitOnAnyError = exits_on_error;
 	return found;
 }
 

@@ -6,6 +6,7 @@
 #include "subtransaction.h"
 
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "utils/resowner.h"
 
 typedef struct Work
@@ -27,11 +28,13 @@ static bool run_in_subtransaction(const Work *work)
 {
 	MemoryContext context = CurrentMemoryContext;
 	ResourceOwner owner = CurrentResourceOwner;
+	bool exits_on_error = ExitOnAnyError; /* which would prevent the catching */
 	ErrorData *volatile unexpected = NULL;
 	volatile bool keep = false;
 
 	BeginInternalSubTransaction(NULL);
 	MemoryContextSwitchTo(context);
+	ExitOnAnyError = false;
 	PG_TRY();
 	{
 		keep = do_work(work);
@@ -55,6 +58,9 @@ static bool run_in_subtransaction(const Work *work)
 		RollbackAndReleaseCurrentSubTransaction();
 	MemoryContextSwitchTo(context);
 	CurrentResourceOwner = owner;
+	ExitOnAnyError = ExitOnAnyError || exits_on_error;
+	if (unexpected != NULL && ExitOnAnyError)
+		ThrowErrorData(unexpected); /* as FATAL */
 	if (unexpected != NULL)
 		ReThrowError(unexpected);
 	return keep;
