@@ -189,16 +189,23 @@ static void forget_column_reads(const Query *query, Adaptation *adaptation)
 	}
 }
 
+static Node *adapt_node(Node *node, Adaptation *adaptation);
+
+static void adapt_query(Query *query, Adaptation *adaptation)
+{
+	forget_column_reads(query, adaptation);
+	adaptation->queries = lcons(query, adaptation->queries);
+	(void) query_tree_mutator(query, adapt_node, adaptation, QTW_DONT_COPY_QUERY);
+	adaptation->queries = list_delete_first(adaptation->queries);
+}
+
 static Node *adapt_node(Node *node, Adaptation *adaptation)
 {
 	if (node != NULL && IsA(node, Var))
 		return adapt_column((Var *) node, adaptation);
 	if (node == NULL || !IsA(node, Query))
 		return expression_tree_mutator(node, adapt_node, adaptation);
-	forget_column_reads((Query *) node, adaptation);
-	adaptation->queries = lcons(node, adaptation->queries);
-	(void) query_tree_mutator((Query *) node, adapt_node, adaptation, QTW_DONT_COPY_QUERY);
-	adaptation->queries = list_delete_first(adaptation->queries);
+	adapt_query((Query *) node, adaptation);
 	return node;
 }
 
@@ -208,7 +215,7 @@ List *rewrite_reads_adapt(const RewriteReads *reads, Query *query)
 	Adaptation adaptation = {.reads = reads};
 
 	if (reads->added != NIL)
-		(void) adapt_node((Node *) query, &adaptation);
+		adapt_query(query, &adaptation);
 	return adaptation.old_shards;
 }
 
