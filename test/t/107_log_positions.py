@@ -6,6 +6,7 @@ import signal
 import subprocess
 import threading
 
+from consumer import Stream, wait_until_idle
 from harness import LONG, PACE, Error, equal, fails, long_test, main, poll, setup, test
 from postgres import BIN
 from pq import Connection
@@ -358,6 +359,19 @@ def a_slot_is_cluster_wide_before_its_first_stream(c):
 
 
 @test
+def a_new_slot_without_a_snapshot_can_be_used_on_any_node_at_once(c):
+    with Stream(c, 1) as creator:
+        creator.execute("CREATE_REPLICATION_SLOT anywhere LOGICAL test_decoding NOEXPORT_SNAPSHOT")
+    c.execute(3, "CREATE TABLE anywhere (id int); INSERT INTO anywhere VALUES (7)")
+    with Stream(c, 2) as stream:
+        stream.start("anywhere")
+        stream.read_until(7)
+    wait_until_idle(c)
+    with Stream(c, 3) as stream:
+        stream.execute("DROP_REPLICATION_SLOT anywhere")
+
+
+@test
 def a_local_slot_cannot_take_the_place_of_a_cluster_wide_one(c):
     c.execute(1, "CALL nodedb.create_slot('reset', 'test_decoding')")
     with paused(c, 2, "slots"):
@@ -403,11 +417,14 @@ def a_slot_must_fit_the_pending_settings(c):
 @test
 def a_node_creates_no_slot_that_its_own_pending_settings_forbid(c):
     c.execute(2, "ALTER SYSTEM SET wal_level = replica")
-    with c.connect(1) as session:
-        session.execute("SET nodedb.commit_timeout = '4s'")
-        session.execute("CALL nodedb.create_slot('pending', 'test_decoding')")
-    equal([slot_count(c, node, "pending") for node in c], ["1", "0", "1"])
-    c.execute(2, "ALTER SYSTEM RESET wal_level")
+    try:
+        with c.connect(1) as session:
+            session.execute("SET nodedb.commit_timeout = '4s'")
+            session.execute("CALL nodedb.create_slot('pending', 'test_decoding')")
+        poll("the refusal", lambda: "would prevent a restart" in c.log(2))
+        equal(slot_count(c, 2, "pending"), "0")
+    finally:
+        c.execute(2, "ALTER SYSTEM RESET wal_level")
     c.execute(1, "SELECT nodedb.drop_slot('pending')")
 
 

@@ -3,28 +3,20 @@
  */
 #include "slots.h"
 
+#include "common_start.h"
 #include "internal.h"
 #include "plugin.h"
-#include "state/replica/replicas.h"
-#include "state/replica/whole_node.h"
-#include "util/latch_sleep.h"
 #include "util/position.h"
-#include "shmem.h"
 
 #include "access/htup_details.h"
 #include "access/xlog.h"
-#include "catalog/pg_type_d.h"
 #include "executor/spi.h"
 #include "fmgr.h"
 #include "funcapi.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
-#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/pg_lsn.h"
-#include "utils/timestamp.h"
-
-#define POLL_MS 100
 
 PG_FUNCTION_INFO_V1(nodedb_create_slot);
 PG_FUNCTION_INFO_V1(nodedb_drop_slot);
@@ -34,100 +26,21 @@ extern Datum slots_create_local(PG_FUNCTION_ARGS);
 
 typedef struct Request
 {
-	Datum name;
-	Datum plugin;
-	Datum keepers; /* with a replication factor, the nodes that get the slot; otherwise 0 */
-	int64 made;	   /* tells the slot from others with the same name (slots.h) */
-	char *missing; /* a node that does not have the slot yet */
-	uint64 begins;
+	const char *name;
+	const char *plugin;
+	int64 made; /* tells the slot from others with the same name (slots.h) */
 } Request;
-
-static void execute_query(const Request *r, const char *query)
-{
-	internal_run(query, ARGUMENTS({TEXTOID, r->name}, {INT8ARRAYOID, r->keepers, r->keepers == 0},
-								  ARGUMENT_INT8(r->made)));
-}
 
 static void insert_slot_row(void *arg)
 {
 	Request *r = arg;
 
 	/* An interrupted call leaves a slot without a common start, which no consumer can have read. */
-	execute_query(r, "DELETE FROM nodedb.slots s WHERE name = $1 AND confirmed = 0 AND NOT EXISTS"
-					 " (SELECT FROM nodedb.slot_nodes n WHERE slot = $1 AND n.made = s.made"
-					 " AND (begins = 0 OR lost IS NOT NULL))");
-	r->made = slots_insert(TextDatumGetCString(r->name), TextDatumGetCString(r->plugin), 0);
-}
-
-/* The IDs of the nodes that keep all data, as a bigint[]. Raises an error if there are none. */
-static Datum find_keepers(void)
-{
-	Datum nodes[RAFT_MEMBERS_MAX];
-	int count = 0;
-
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		if (nodedb_shared->members[i].keep_all_data)
-			nodes[count++] = Int64GetDatum(nodedb_shared->members[i].node);
-	LWLockRelease(nodedb_shared->status_lock);
-	if (count == 0)
-		whole_node_refuse();
-	return PointerGetDatum(
-		construct_array(nodes, count, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-}
-
-static void find_missing_node(void *arg)
-{
-	Request *r = arg;
-	MemoryContext old;
-	char *missing;
-
-	execute_query(
-		r, "SELECT m.name FROM nodedb.nodes m LEFT JOIN nodedb.slot_nodes n ON n.node = m.node_id"
-		   " AND n.slot = $1 AND n.made = $3 WHERE n.begins IS NULL AND (m.connected OR m.is_self)"
-		   " AND ($2 IS NULL OR m.node_id = ANY ($2))"
-		   " AND EXISTS (SELECT FROM nodedb.slots WHERE name = $1 AND made = $3) LIMIT 1");
-	r->missing = NULL;
-	if (SPI_processed == 0)
-		return;
-	missing = internal_text(0, 1);
-	old = MemoryContextSwitchTo(TopTransactionContext);
-	r->missing = pstrdup(missing);
-	MemoryContextSwitchTo(old);
-}
-
-/*
- * Advance a new slot to the latest start position of any node, so that every node can serve it.
- * This skips nothing, because no consumer has read from the slot yet.
- */
-static void advance_to_common_start(void *arg)
-{
-	Request *r = arg;
-	bool isnull;
-
-	execute_query(r, "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
-					 " FROM nodedb.slot_nodes WHERE slot = $1 AND made = $3))"
-					 " WHERE name = $1 AND made = $3 RETURNING confirmed");
-	/* Of two concurrent calls, one fails as it does for an existing slot. */
-	if (SPI_processed == 0)
-		ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
-						errmsg("another session has replaced or dropped replication slot \"%s\"",
-							   TextDatumGetCString(r->name))));
-	r->begins = (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
-}
-
-static void wait_for_all_nodes(Request *r)
-{
-	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
-
-	for (;;)
-	{
-		session_internal(find_missing_node, r);
-		if (r->missing == NULL || GetCurrentTimestamp() >= end)
-			return;
-		SPI_commit();
-		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
-	}
+	internal_run("DELETE FROM nodedb.slots s WHERE name = $1 AND confirmed = 0 AND NOT EXISTS"
+				 " (SELECT FROM nodedb.slot_nodes n WHERE slot = $1 AND n.made = s.made"
+				 " AND (begins = 0 OR lost IS NOT NULL))",
+				 ARGUMENTS(ARGUMENT_TEXT(r->name)));
+	r->made = slots_insert(r->name, r->plugin, 0);
 }
 
 static void check_slot_request(const char *name)
@@ -164,6 +77,7 @@ static Datum make_result_row(FunctionCallInfo fcinfo, XLogRecPtr position)
 Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 {
 	Request r = {0};
+	uint64 start;
 
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
@@ -173,27 +87,18 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 						errmsg("nodedb.create_slot() cannot run inside a transaction block"),
 						errhint("Call it as a separate statement, with autocommit enabled in the "
 								"driver.")));
-	check_slot_request(text_to_cstring(PG_GETARG_TEXT_PP(0)));
-	plugin_check(text_to_cstring(PG_GETARG_TEXT_PP(1)));
-	r.name = PG_GETARG_DATUM(0);
-	r.plugin = PG_GETARG_DATUM(1);
-	if (replicas_are_partial())
-		r.keepers = find_keepers();
+	r.name = text_to_cstring(PG_GETARG_TEXT_PP(0));
+	r.plugin = text_to_cstring(PG_GETARG_TEXT_PP(1));
+	check_slot_request(r.name);
+	plugin_check(r.plugin);
+	common_start_check_nodes();
 	if (SPI_connect_ext(SPI_OPT_NONATOMIC) != SPI_OK_CONNECT)
 		elog(ERROR, "nodedb: SPI_connect failed");
 	session_internal(insert_slot_row, &r);
 	SPI_commit();
-	wait_for_all_nodes(&r);
-	if (r.missing != NULL)
-		ereport(WARNING,
-				(errmsg("node \"%s\" does not have the slot yet", r.missing),
-				 errdetail("The node creates the slot when the transactions that are running on "
-						   "it have finished."),
-				 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
-						 "(max_replication_slots). See its server log for errors.")));
-	session_internal(advance_to_common_start, &r);
+	start = common_start_await(r.name, r.made, SPI_commit);
 	SPI_finish();
-	return make_result_row(fcinfo, position_of_log(r.begins, POSITION_END));
+	return make_result_row(fcinfo, position_of_log(start, POSITION_END));
 }
 
 Datum nodedb_drop_slot(PG_FUNCTION_ARGS)

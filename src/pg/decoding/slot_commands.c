@@ -4,6 +4,7 @@
 #include "slot_commands.h"
 
 #include "barrier.h"
+#include "common_start.h"
 #include "placement.h"
 #include "shmem.h"
 #include "slots.h"
@@ -116,6 +117,16 @@ static XLogRecPtr skip_earlier_commits(void)
 	return start;
 }
 
+/* Behind a load balancer, the consumer's first stream can go to any node. */
+static XLogRecPtr await_other_nodes(void)
+{
+	const char *name = NameStr(MyReplicationSlot->data.name);
+	ClusterSlot slot;
+
+	slots_find(name, &slot);
+	return position_of_log(common_start_await(name, (int64) slot.made, NULL), POSITION_END);
+}
+
 /*
  * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Returns its
  * position if that has changed.
@@ -139,6 +150,9 @@ static XLogRecPtr complete_new_slot(void)
 	}
 	if (is_persistent)
 		ReplicationSlotPersist();
+	if (position_is_beginning(start) && !slots_mine_is_transient() && !IsTransactionState() &&
+		!RecoveryInProgress())
+		start = await_other_nodes();
 	return start;
 }
 

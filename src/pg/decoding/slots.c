@@ -167,6 +167,11 @@ static void run_in_transaction(void (*what)(void *arg), void *arg, bool must)
 	CurrentResourceOwner = owner;
 }
 
+void slots_run(void (*what)(void *arg), void *arg)
+{
+	run_in_transaction(what, arg, true);
+}
+
 /* ---- rows ---- */
 
 typedef struct Row

@@ -42,6 +42,8 @@ extern int64 slots_insert(const char *name, const char *plugin, uint64 confirmed
 /* Whether the slot tables exist, which older extension versions lack. Call in a transaction. */
 extern bool slots_exist(void);
 
+/* Call the function with an SPI connection, in the current transaction or in a new one. */
+extern void slots_run(void (*what)(void *arg), void *arg);
 /* Look up a slot's latest state. This works inside or outside a transaction, also in a walsender. */
 extern void slots_find(const char *name, ClusterSlot *slot);
 /* Make a local slot cluster-wide. Its consumer has the entries up to `done`. */
