@@ -75,6 +75,22 @@ def no_change_of_a_tables_row_type_voids_row_locks(c):
 
 
 @test
+def a_new_column_waits_for_the_writers_of_a_table_of_its_rows(c):
+    make(c, "CREATE TABLE audited (a int); CREATE TABLE audit (old audited)")
+    copy = "INSERT INTO audit VALUES (json_populate_record(NULL::audited, '{}'))"
+    cases = ((copy, "audit", "TABLE audited"), ("INSERT INTO audited VALUES (1)", "audited", copy))
+    for number, (first, table, second) in enumerate(cases):
+        with c.connect(2) as writer, c.connect(1) as migration:
+            writer.execute("BEGIN;" + first)
+            migration.send(f"ALTER TABLE audited ADD c{number} int")
+            poll("its wait", lambda: local(c, 2, "SELECT (SELECT 1 FROM pg_locks WHERE NOT granted"
+                                           f" AND relation = '{table}'::regclass)"))
+            writer.execute(second + "; COMMIT")
+            migration.result()
+    equal(c.value(3, "SELECT count(*) FROM audit"), "2")
+
+
+@test
 def only_an_index_that_changes_their_keys_excludes_row_locks(c):
     make(c, "CREATE TABLE parent (code int NOT NULL UNIQUE, name text);"
          "INSERT INTO parent VALUES (1);"

@@ -21,6 +21,7 @@
 #include "foreign_data.h"
 #include "index_maintenance.h"
 #include "dependents.h"
+#include "row_type_keys.h"
 #include "ddl/role/roles.h"
 #include "renames.h"
 #include "unlogged.h"
@@ -578,6 +579,7 @@ classify_alter_table(DdlCommand *c)
 	AlterTableStmt *stmt = castNode(AlterTableStmt, c->stmt);
 	Oid			relid;
 	bool		only_place = true;
+	bool		changes_fields = false;
 	AlterTableCmd *first = stmt->cmds != NIL ? linitial_node(AlterTableCmd, stmt->cmds) : NULL;
 	bool		is_parent = first != NULL && (first->subtype == AT_AttachPartition || first->subtype == AT_DetachPartition);
 	ListCell   *lc;
@@ -593,6 +595,7 @@ classify_alter_table(DdlCommand *c)
 		only_place &= cmd->subtype == AT_SetTableSpace;
 		if (c->scope == DDL_CLUSTER)
 			c->dependents = list_concat(c->dependents, ddl_dependents_of_subcommand(relid, cmd));
+		changes_fields |= cmd->subtype == AT_AddColumn || cmd->subtype == AT_DropColumn;
 		if (cmd->def == NULL)
 			continue;
 		if (cmd->subtype == AT_AddConstraint || cmd->subtype == AT_AddColumn)
@@ -618,6 +621,8 @@ classify_alter_table(DdlCommand *c)
 		if (c->scope == DDL_CLUSTER)
 			c->relations = lappend_oid(list_delete_oid(c->relations, relid), relid);
 	}
+	else if (changes_fields && c->scope == DDL_CLUSTER)
+		c->rekeyed = row_type_keys_users(relid);
 	ddl_refuse_alter_table(c, stmt, relid);
 	/* Where the file lies is a matter of the node. */
 	if (only_place && c->scope == DDL_CLUSTER)
@@ -1229,7 +1234,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
+	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = c->rekeyed = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)

@@ -76,8 +76,16 @@ pg_noreturn static void refuse_change(const FieldChange *change, const char *key
 			 errhint("%s", hint)));
 }
 
-/* Returns whether the type can be in the keys of row locks. Without a key, they use the whole row. */
-static bool check_indexes(const FieldChange *change, Oid table)
+static bool index_has_type(const FieldChange *change, SysScanDesc scan, HeapTuple row)
+{
+	Form_pg_index index = (Form_pg_index) GETSTRUCT(row);
+
+	return key_has_type(change, index->indrelid, index->indkey.values, index->indnkeyatts,
+						read_expressions(scan, row, Anum_pg_index_indexprs));
+}
+
+/* Without a key, row locks use the whole row. */
+static bool lock_keys_have_type(const FieldChange *change, Oid table)
 {
 	SysScanDesc scan =
 		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, table);
@@ -87,21 +95,47 @@ static bool check_indexes(const FieldChange *change, Oid table)
 
 	while (HeapTupleIsValid(row = systable_getnext(scan)))
 	{
+		has_key = has_key || ddl_index_names_all_rows(row);
+		is_in_key = is_in_key || (((Form_pg_index) GETSTRUCT(row))->indisunique &&
+								  index_has_type(change, scan, row));
+	}
+	catalog_scan_end(scan);
+	return is_in_key || !has_key;
+}
+
+List *row_type_keys_users(Oid relid)
+{
+	FieldChange change = {0};
+	List *tables = NIL;
+	ListCell *cell;
+
+	if (OidIsValid(get_rel_type_id(relid)))
+		change.users = ddl_type_users(get_rel_type_id(relid), true);
+	foreach (cell, change.users.tables)
+		if (lfirst_oid(cell) != relid && nodedb_relid_is_distributed(lfirst_oid(cell)) &&
+			lock_keys_have_type(&change, lfirst_oid(cell)))
+			tables = lappend_oid(tables, lfirst_oid(cell));
+	return tables;
+}
+
+static void check_indexes(const FieldChange *change, Oid table)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, table);
+	HeapTuple row;
+
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+	{
 		Form_pg_index index = (Form_pg_index) GETSTRUCT(row);
-		bool has_type = key_has_type(change, table, index->indkey.values, index->indnkeyatts,
-									 read_expressions(scan, row, Anum_pg_index_indexprs));
 		FormData_pg_class class;
 
-		has_key = has_key || ddl_index_names_all_rows(row);
-		is_in_key = is_in_key || (has_type && index->indisunique);
-		if (has_type && nodedb_pg_class(index->indexrelid, &class) && !class.relispartition &&
-			(class.relam == HASH_AM_OID || !keeps_order(change)))
+		if (index_has_type(change, scan, row) && nodedb_pg_class(index->indexrelid, &class) &&
+			!class.relispartition && (class.relam == HASH_AM_OID || !keeps_order(change)))
 			refuse_change(
 				change, "index", index->indexrelid,
 				"Drop the index or its constraint, and create it again after the change.");
 	}
 	catalog_scan_end(scan);
-	return is_in_key || !has_key;
 }
 
 static void check_partition_key(const FieldChange *change, Oid table)
@@ -139,10 +173,10 @@ static void check_field(const ObjectAddress *field, bool is_added)
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 		{
 			check_partition_key(&change, lfirst_oid(cell));
-			if (check_indexes(&change, lfirst_oid(cell)) && lfirst_oid(cell) != field->objectId &&
-				nodedb_relid_is_distributed(lfirst_oid(cell)))
-				ddl_lock_changed_keys(lfirst_oid(cell));
+			check_indexes(&change, lfirst_oid(cell));
 		}
+	foreach (cell, change.users.tables != NIL ? row_type_keys_users(field->objectId) : NIL)
+		ddl_lock_changed_keys(lfirst_oid(cell));
 }
 
 void row_type_keys_check(const DdlCommand *command)

@@ -15,5 +15,7 @@
  * because it may drop the index too.
  */
 extern void row_type_keys_check(const DdlCommand *command);
+/* The other replicated tables whose keys of row locks can contain this relation's row type. */
+extern List *row_type_keys_users(Oid relid);
 
 #endif

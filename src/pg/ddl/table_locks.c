@@ -352,16 +352,16 @@ static void lock_all_or_none(Locking *locking)
 	PG_END_TRY();
 }
 
-typedef struct AttachAttempt
+typedef struct Attempt
 {
 	Locking *locking;
 	List *awaited;
 	List *tried;
 	bool is_trying;
 	bool any;
-} AttachAttempt;
+} Attempt;
 
-static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
+static void lock_each(Attempt *attempt, List *relids, TableLockWait wait)
 {
 	const DdlCommand *c = attempt->locking->command;
 	ListCell *cell;
@@ -371,11 +371,13 @@ static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
 		if (list_member_oid(c->relations, lfirst_oid(cell)))
 			attempt->any |= acquire(attempt->locking, lfirst_oid(cell),
 									ddl_relation_lock_mode(c, lfirst_oid(cell)), wait);
+		else if (list_member_oid(c->rekeyed, lfirst_oid(cell)))
+			attempt->any |= acquire(attempt->locking, lfirst_oid(cell), ExclusiveLock, wait);
 }
 
 static void await_and_try(void *arg)
 {
-	AttachAttempt *attempt = arg;
+	Attempt *attempt = arg;
 
 	lock_each(attempt, attempt->awaited, TABLE_LOCK_QUEUE);
 	lock_each(attempt, attempt->tried, TABLE_LOCK_NOWAIT);
@@ -383,7 +385,23 @@ static void await_and_try(void *arg)
 
 static bool tried_table_is_busy(void *arg, const ErrorData *error)
 {
-	return ((AttachAttempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+	return ((Attempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+}
+
+/* Lock two sets of tables, and never wait for one while holding the other. False: both were busy. */
+static bool lock_in_either_order(Locking *locking, List *awaited, List *tried)
+{
+	for (int i = 0; i < 2; i++)
+	{
+		Attempt attempt = {locking, i == 0 ? awaited : tried, i == 0 ? tried : awaited};
+
+		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
+		{
+			locking->any |= attempt.any;
+			return true;
+		}
+	}
+	return false;
 }
 
 /*
@@ -391,28 +409,24 @@ static bool tried_table_is_busy(void *arg, const ErrorData *error)
  * transaction can go from either role to the other, so the command must not wait for one kind while
  * it blocks the other. If both are present, it excludes them with one lock on the parent.
  */
-static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
+static void lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
 {
 	const DdlCommand *c = locking->command;
-	AttachAttempt attempt = {locking};
+	List *defaults;
+	List *others;
 	Oid parent;
 	Oid partition;
 
 	if (linitial_node(AlterTableCmd, stmt->cmds)->subtype != AT_AttachPartition)
-		return false;
+		return;
 	parent = RangeVarGetRelid(stmt->relation, NoLock, true);
 	partition = get_default_partition_oid(parent);
 	if (!list_member_oid(c->relations, parent) || !list_member_oid(c->relations, partition))
-		return false;
-	attempt.tried = find_all_inheritors(partition, NoLock, NULL);
-	attempt.awaited = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), attempt.tried);
-	for (int i = 0; i < 2; i++)
-	{
-		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
-			return attempt.any;
-		attempt = (AttachAttempt){locking, .awaited = attempt.tried, .tried = attempt.awaited};
-	}
-	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
+		return;
+	defaults = find_all_inheritors(partition, NoLock, NULL);
+	others = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), defaults);
+	if (!lock_in_either_order(locking, others, defaults))
+		locking->any |= table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 }
 
 static void lock_for_command(void *arg)
@@ -420,8 +434,16 @@ static void lock_for_command(void *arg)
 	Locking *locking = arg;
 	const DdlCommand *c = locking->command;
 
-	locking->any = IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE &&
-				   lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
+	locking->any = false;
+	if (IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE)
+		lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
+	/*
+	 * A trigger that copies rows locks their table first. But a direct writer of the copies needs
+	 * that table afterwards, when the applier reads its row type. If both kinds are present,
+	 * ddl_lock_changed_keys() waits instead, and the command may fail with 40001.
+	 */
+	if (c->rekeyed != NIL)
+		(void) lock_in_either_order(locking, c->as_named, c->rekeyed);
 	lock_in_order(locking);
 }
 
