@@ -192,6 +192,35 @@ def changes_that_a_failed_transaction_was_to_store_come_again(c):
 
 
 @test
+def no_other_consumer_passes_a_transaction_that_stores_changes(c):
+    source = "FROM pg_logical_slot_get_changes('kept', NULL, NULL) WHERE data ~ '^table public.t:'"
+    c.execute(1, "CREATE TABLE store (n int)")
+    with new_slot(c, "kept") as slot, c.connect(1) as session:
+        rows = insert(c, "t")
+        fails("22P02", c.execute, 1, "INSERT INTO store SELECT data::int " + source)
+        session.execute("BEGIN; INSERT INTO store SELECT 1 " + source)
+        for node in c:
+            fails("55006", read, c, node, "get", slot)
+        session.execute("ROLLBACK; BEGIN")
+        equal(rows_in(session.execute("SELECT lsn, data " + source)), rows)
+        rows = insert(c, "t")
+        c.execute(1, f"BEGIN; INSERT INTO store SELECT 1 {source}; ROLLBACK")
+        equal(rows_in(read(c, 2, "get", slot)), rows, "after those of the open reader")
+
+
+@test
+def a_dropped_slot_repeats_nothing(c):
+    c.execute(1, "CALL nodedb.create_slot('leftover', 'test_decoding')")
+    with paused(c, 2, "slots"):
+        insert(c, "t")
+        read(c, 1, "get", "leftover")
+        c.execute(1, "SELECT nodedb.drop_slot('leftover')")
+        fails("42704", read, c, 2, "get", "leftover")
+        with Stream(c, 2) as stream:
+            fails("42704", stream.start, "leftover")
+
+
+@test
 def a_session_that_never_commits_still_frees_wal(c):
     with new_slot(c, "open") as slot, c.connect(1) as session:
         confirmed = "SELECT confirmed FROM nodedb.slots WHERE name = 'open'"

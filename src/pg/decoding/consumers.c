@@ -13,6 +13,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "replication/slot.h"
+#include "storage/proc.h"
 #include "utils/memutils.h"
 
 #define CALL_TIMEOUT_MS 2000
@@ -26,6 +27,7 @@ typedef struct Consumer
 	int pid; /* it is still the consumer while it has acquired the slot */
 	Confirmation confirmed;
 	uint64 tentative; /* an entry, or 0 */
+	PGPROC *owner;	  /* of the tentative confirmation, or NULL */
 	Latch *publisher; /* of the slot sync worker */
 } Consumer;
 
@@ -85,22 +87,43 @@ static int holder_of(ReplicationSlot *slot)
 	return pid;
 }
 
-/* A local slot that was recreated can have left a record with another index. */
-static Consumer find_consumer(const char *name, uint64 made)
+/* An ending transaction counts, because it loses its XID before it settles its confirmations. */
+static bool can_undo_confirmation(const PGPROC *owner)
+{
+	VirtualTransactionId vxid;
+	bool has_written;
+
+	LWLockAcquire(ProcArrayLock, LW_SHARED);
+	GET_VXID_FROM_PGPROC(vxid, *owner);
+	has_written = TransactionIdIsValid(owner->xid);
+	LWLockRelease(ProcArrayLock);
+	return has_written || !VirtualTransactionIdIsValid(vxid);
+}
+
+/*
+ * A local slot that was recreated can have left a record with another index. A caller that
+ * `consumes` also finds the consumer of invariant 4.
+ */
+static Consumer find_consumer(const char *name, uint64 made, bool consumes)
 {
 	Consumer found = {0};
 
 	for (int i = 0; i < max_replication_slots; i++)
 	{
-		int holder = holder_of(&ReplicationSlotCtl->replication_slots[i]); /* first: invariant 1 */
+		/* These can end at any time, and settle first. So the record is read after them. */
+		int holder = holder_of(&ReplicationSlotCtl->replication_slots[i]);
+		const PGPROC *owner = consumes ? read_record(i).owner : NULL;
+		bool is_storing = owner != NULL && owner != MyProc && can_undo_confirmation(owner);
 		Consumer record = read_record(i);
 
 		if (record.made != made || strcmp(NameStr(record.slot), name) != 0)
 			continue;
 		raise_confirmation(&found.confirmed, record.confirmed);
 		found.tentative = Max(found.tentative, record.tentative);
-		if (holder == record.pid)
+		if (holder == record.pid && holder != MyProcPid)
 			found.pid = holder;
+		if (is_storing && record.owner == owner)
+			found.pid = owner->pid;
 	}
 	return found;
 }
@@ -110,11 +133,11 @@ Confirmation consumers_confirmed(const char *name, uint64 made)
 	for (int i = 0; worker_own_kind() == WORKER_SLOTS && i < max_replication_slots; i++)
 	{
 		SpinLockAcquire(&shared->lock);
-		if (shared->consumers[i].made == made)
+		if (ReplicationSlotCtl->replication_slots[i].data.database == MyDatabaseId)
 			shared->consumers[i].publisher = MyLatch;
 		SpinLockRelease(&shared->lock);
 	}
-	return find_consumer(name, made).confirmed;
+	return find_consumer(name, made, false).confirmed;
 }
 
 void consumers_confirm(Confirmation confirmation)
@@ -143,8 +166,11 @@ static void settle(const Pending *own, bool counts)
 		publisher = own->confirmation.sent > record->confirmed.entry ? record->publisher : NULL;
 		raise_confirmation(&record->confirmed, own->confirmation);
 	}
-	if (record->made == own->made && record->tentative <= own->confirmation.entry)
+	if (record->owner == MyProc && record->tentative <= own->confirmation.entry)
+	{
 		record->tentative = 0;
+		record->owner = NULL;
+	}
 	SpinLockRelease(&shared->lock);
 	if (publisher != NULL)
 		SetLatch(publisher);
@@ -162,7 +188,8 @@ static void settle_all(bool counts)
 void consumers_confirm_in_sql(Confirmation confirmation, bool is_tentative)
 {
 	int index = ReplicationSlotIndex(MyReplicationSlot);
-	Pending own = {index, shared->consumers[index].made, confirmation};
+	Consumer *mine = &shared->consumers[index];
+	Pending own = {index, mine->made, confirmation};
 	MemoryContext caller;
 
 	/* A client may never end its transaction. */
@@ -177,7 +204,11 @@ void consumers_confirm_in_sql(Confirmation confirmation, bool is_tentative)
 	pending = lappend(pending, memcpy(palloc(sizeof(own)), &own, sizeof(own)));
 	MemoryContextSwitchTo(caller);
 	SpinLockAcquire(&shared->lock);
-	shared->consumers[index].tentative = confirmation.entry;
+	/* This call has continued after that confirmation, so an abort must not go back before it. */
+	if (mine->owner != MyProc)
+		raise_confirmation(&mine->confirmed, (Confirmation){mine->tentative, mine->tentative});
+	mine->tentative = confirmation.entry;
+	mine->owner = MyProc;
 	SpinLockRelease(&shared->lock);
 }
 
@@ -213,6 +244,7 @@ void consumers_acquire_slot(const char *name)
 CallStatus consumers_serve(CallRequest *request, NdBuf *reply)
 {
 	uint64 made = nd_read_u64(&request->body);
+	bool consumes = nd_read_u8(&request->body) != 0;
 	size_t length = nd_reader_left(&request->body);
 	char name[NAMEDATALEN] = {0};
 	Consumer consumer;
@@ -220,13 +252,22 @@ CallStatus consumers_serve(CallRequest *request, NdBuf *reply)
 	if (request->body.failed || length >= NAMEDATALEN)
 		return CALL_UNSUPPORTED;
 	memcpy(name, request->body.p, length);
-	consumer = find_consumer(name, made);
+	consumer = find_consumer(name, made, consumes);
 	nd_buf_u64(reply, Max(consumer.confirmed.entry, consumer.tentative));
 	nd_buf_u32(reply, (uint32) consumer.pid);
 	return CALL_OK;
 }
 
-static uint64 ask_node(NdNodeId node, const char *name, uint64 made)
+pg_noreturn static void refuse_second_consumer(const char *name, NdNodeId node, int pid)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+					errmsg("replication slot \"%s\" is active for PID %d", name, pid),
+					errdetail("That process runs on node %u.", node),
+					errhint("A cluster-wide slot can have only one consumer at a time. A "
+							"transaction that consumes and writes keeps it until it ends.")));
+}
+
+static uint64 ask_node(NdNodeId node, const char *name, uint64 made, bool consumes)
 {
 	NodeCall call = {.command = CALL_SLOT_CONSUMER,
 					 .node = node,
@@ -238,20 +279,18 @@ static uint64 ask_node(NdNodeId node, const char *name, uint64 made)
 	uint32 pid;
 
 	nd_buf_u64(request, made);
+	nd_buf_u8(request, consumes);
 	nd_buf_bytes(request, name, strlen(name));
 	if (mailbox_call(call, false, &reply) != NULL)
 		return 0;
 	confirmed = nd_read_u64(&reply);
 	pid = nd_read_u32(&reply);
 	if (pid != 0)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
-						errmsg("replication slot \"%s\" is active for PID %u", name, pid),
-						errdetail("That process runs on node %u.", node),
-						errhint("A cluster-wide slot can have only one consumer at a time.")));
+		refuse_second_consumer(name, node, (int) pid);
 	return confirmed;
 }
 
-uint64 consumers_begin(const ClusterSlot *slot)
+uint64 consumers_begin(const ClusterSlot *slot, bool consumes)
 {
 	const char *name = NameStr(MyReplicationSlot->data.name);
 	Consumer *mine = &shared->consumers[ReplicationSlotIndex(MyReplicationSlot)];
@@ -263,16 +302,19 @@ uint64 consumers_begin(const ClusterSlot *slot)
 
 	SpinLockAcquire(&shared->lock);
 	if (is_new)
-		*mine = (Consumer){.slot = MyReplicationSlot->data.name, .made = slot->made};
+		*mine = (Consumer){
+			.slot = MyReplicationSlot->data.name, .made = slot->made, .publisher = mine->publisher};
 	mine->pid = MyProcPid;
 	raise_confirmation(&mine->confirmed, (Confirmation){.entry = slot->confirmed});
 	SpinLockRelease(&shared->lock);
-	here = find_consumer(name, slot->made);
+	here = find_consumer(name, slot->made, consumes);
+	if (here.pid != 0)
+		refuse_second_consumer(name, nodedb_shared->self, here.pid);
 	done = Max(here.confirmed.entry, here.tentative);
 	foreach (cell, nodes)
 	{
 		NdNodeId node = (NdNodeId) lfirst_int(cell);
-		uint64 there = node != nodedb_shared->self ? ask_node(node, name, slot->made) : 0;
+		uint64 there = node != nodedb_shared->self ? ask_node(node, name, slot->made, consumes) : 0;
 
 		done = Max(done, there);
 	}

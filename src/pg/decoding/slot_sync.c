@@ -45,6 +45,8 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "replication/slot.h"
+#include "replication/walsender.h"
+#include "replication/walsender_private.h"
 #include "storage/ipc.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
@@ -252,7 +254,18 @@ static ReplicationSlot *find_local_slot(const Slot *slot)
 	return here != NULL && here->data.database == MyDatabaseId ? here : NULL;
 }
 
-/* Returns false if the slot is in use. Its walsender is then terminated, so a retry can succeed. */
+static bool is_walsender(int pid)
+{
+	for (int i = 0; i < max_wal_senders; i++)
+		if (WalSndCtl->walsnds[i].pid == pid)
+			return true;
+	return false;
+}
+
+/*
+ * Returns false if the slot is in use. A retry can succeed, because its walsender is then
+ * terminated, and an SQL function releases it soon.
+ */
 static bool drop_local_slot(const Slot *slot)
 {
 	ReplicationSlot *here = find_local_slot(slot);
@@ -265,7 +278,7 @@ static bool drop_local_slot(const Slot *slot)
 	SpinLockRelease(&here->mutex);
 	if (reader == 0)
 		ReplicationSlotDrop(slot->name, true);
-	else
+	else if (is_walsender(reader))
 		(void) kill(reader, SIGTERM);
 	return reader == 0;
 }

@@ -192,27 +192,30 @@ static uint64 get_uint64_column(int column, bool *isnull)
 static void select_slot(void *arg)
 {
 	const Row *row = arg;
+	bool has_own_row;
 	bool isnull;
 
 	/* The local slot does not belong to the transaction's snapshot. */
 	PushActiveSnapshot(GetLatestSnapshot());
 	internal_read(psprintf("SELECT s.confirmed, CASE WHEN n.made = s.made THEN n.begins END, %s,"
-						   " n.slot IS NOT NULL AND n.lost IS NULL, s.made FROM nodedb.slots s"
-						   " LEFT JOIN nodedb.slot_nodes n ON n.slot = s.name AND n.node = $2"
-						   " WHERE s.name = $1 AND s.cluster = $3",
+						   " n.slot IS NOT NULL AND n.lost IS NULL, s.made FROM (SELECT)"
+						   " AS one LEFT JOIN nodedb.slots s ON s.name = $1 AND s.cluster = $3"
+						   " LEFT JOIN nodedb.slot_nodes n ON n.slot = $1 AND n.node = $2",
 						   slots_barriers_column()),
 				  ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
 							ARGUMENT_INT8(nodedb_shared->cluster_id)),
 				  0);
 	PopActiveSnapshot();
-	if (SPI_processed == 0)
-		return;
-	row->slot->known = true;
+	has_own_row = DatumGetBool(internal_value(0, 4, &isnull));
 	row->slot->confirmed = get_uint64_column(1, &isnull);
+	row->slot->known = !isnull;
+	row->slot->is_dropped = !row->slot->known && has_own_row;
+	if (!row->slot->known)
+		return;
 	row->slot->begins = get_uint64_column(2, &isnull);
 	row->slot->is_here = !isnull;
 	row->slot->uses_barriers = DatumGetBool(internal_value(0, 3, &isnull));
-	row->slot->is_being_made = !row->slot->is_here && DatumGetBool(internal_value(0, 4, &isnull));
+	row->slot->is_being_made = !row->slot->is_here && has_own_row;
 	row->slot->made = get_uint64_column(5, &isnull);
 }
 
@@ -222,6 +225,14 @@ void slots_find(const char *name, ClusterSlot *slot)
 
 	memset(slot, 0, sizeof(*slot));
 	run_in_transaction(select_slot, &row, false);
+}
+
+void slots_find_for_consumer(const char *name, ClusterSlot *slot)
+{
+	slots_find(name, slot);
+	if (slot->is_dropped)
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("replication slot \"%s\" does not exist", name)));
 }
 
 static bool wakes_at_commit = false;
@@ -343,24 +354,13 @@ bool slots_remain(const char *name)
 	return row.remains;
 }
 
-static void find_own_row(void *arg)
-{
-	Row *row = arg;
-
-	internal_run("SELECT FROM nodedb.slot_nodes WHERE slot = $1 AND node = $2 AND lost IS NULL",
-				 ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self)));
-	row->remains = SPI_processed > 0;
-}
-
 /* A slot that is still being dropped counts, because the slot sync worker would drop the new one. */
 void slots_check_new_name(const char *name)
 {
-	Row row = {.name = name};
 	ClusterSlot slot;
 
 	slots_find(name, &slot);
-	run_in_transaction(find_own_row, &row, false);
-	if (slot.known || row.remains)
+	if (slot.known || slot.is_dropped)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("cluster-wide replication slot \"%s\" already exists", name),
 						errhint("SELECT nodedb.drop_slot('%s') drops it on all nodes.", name)));

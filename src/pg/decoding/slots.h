@@ -21,6 +21,7 @@ typedef struct ClusterSlot
 	bool uses_barriers; /* it was created in a cluster with several data groups */
 	bool is_here;		/* it is ready on this node */
 	bool is_being_made; /* a local slot with its name has no known start yet */
+	bool is_dropped;	/* it is not known, but this node has yet to drop its local slot */
 	uint64 made;
 	uint64 confirmed; /* last entry that the consumer confirmed, on any node */
 	uint64 begins;
@@ -46,6 +47,8 @@ extern bool slots_exist(void);
 extern void slots_run(void (*what)(void *arg), void *arg);
 /* Look up a slot's latest state. This works inside or outside a transaction, also in a walsender. */
 extern void slots_find(const char *name, ClusterSlot *slot);
+/* The same for a consumer. Raises 42704 for a dropped slot, which could repeat its changes. */
+extern void slots_find_for_consumer(const char *name, ClusterSlot *slot);
 /* Make a local slot cluster-wide. Its consumer has the entries up to `done`. */
 extern void slots_adopt(const char *name, const char *plugin, uint64 done);
 /* Drop the slot on all nodes. is_gone says that this node has already dropped it. */

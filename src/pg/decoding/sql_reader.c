@@ -196,6 +196,10 @@ static void confirm_stream(XLogRecPtr reached)
 	uint64 last = entries_last();
 	XLogRecPtr lsn;
 
+	/* A statement that writes has taken a command ID, but gets an XID only with its first row. */
+	CommandCounterIncrement();
+	if (reading.rows > 0 && GetCurrentCommandId(false) != FirstCommandId)
+		(void) GetTopTransactionId();
 	/* Without a plugin, no entry is known to be empty. */
 	consumers_confirm_in_sql((Confirmation){last, reading.result != NULL ? entries_sent() : last},
 							 reading.rows > 0 || TransactionIdIsValid(GetTopTransactionIdIfAny()));
@@ -222,13 +226,13 @@ static void begin_stream(void)
 	ClusterSlot slot;
 	uint64 done;
 
-	slots_find(reading.slot, &slot);
+	slots_find_for_consumer(reading.slot, &slot);
 	if (!slot.is_here)
 		refuse_missing_changes();
 	if (!slot.uses_barriers && slots_need_barriers())
 		slots_refuse_added_groups(reading.slot);
 	reading.made = slot.made;
-	done = consumers_begin(&slot);
+	done = consumers_begin(&slot, reading.consumes);
 	if (done < slot.begins)
 		refuse_missing_changes();
 	entries_begin(done, slot.uses_barriers, accepts_entry);
@@ -295,7 +299,7 @@ static bool names_cluster_slot(FunctionCallInfo fcinfo)
 	entries_end(); /* a walsender can run SQL after its stream */
 	if (PG_ARGISNULL(0) || RecoveryInProgress() || worker_own_kind() == WORKER_SLOTS)
 		return false;
-	slots_find(NameStr(*PG_GETARG_NAME(0)), &slot);
+	slots_find_for_consumer(NameStr(*PG_GETARG_NAME(0)), &slot);
 	return slot.is_here || slot.is_being_made;
 }
 

@@ -266,7 +266,7 @@ static uint64 begin_cluster_slot(XLogRecPtr position, bool *merges)
 	uint64 confirmed;
 	uint64 done;
 
-	slots_find(my_slot(), &slot);
+	slots_find_for_consumer(my_slot(), &slot);
 	done = start_entry(position, &slot);
 	if (!slot.known)
 	{
@@ -282,7 +282,7 @@ static uint64 begin_cluster_slot(XLogRecPtr position, bool *merges)
 		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("slot \"%s\" is not ready on this node", my_slot()),
 						errhint("Try again in a moment, or connect to another node.")));
-	confirmed = consumers_begin(&slot);
+	confirmed = consumers_begin(&slot, true);
 	done = Max(done, confirmed);
 	if (done < slot.begins)
 		ereport(ERROR,
@@ -348,7 +348,7 @@ static void begin_on_node(XLogRecPtr position)
 					 "node is gone, resynchronize the consumer.",
 					 my_slot())));
 	if (!slots_mine_is_transient())
-		slots_find(my_slot(), &slot);
+		slots_find_for_consumer(my_slot(), &slot);
 	if (position_says_log(position) || (!slots_mine_is_transient() && slot.known))
 		refuse_positions("uses log positions", "log");
 	entries_end();
