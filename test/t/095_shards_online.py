@@ -42,7 +42,7 @@ def ways(c, i, table):
 @test
 def smoke(c):
 	make(c, "CREATE TABLE t (id int PRIMARY KEY, gone int, a int, b text)", "INSERT INTO t SELECT g, g, g, repeat(md5(g::text), CASE WHEN g % 100 = 0 THEN 300 ELSE 1 END) FROM generate_series(1, 20000) g",
-		 "ALTER TABLE t DROP COLUMN gone, ADD COLUMN late int DEFAULT 5", "CREATE INDEX t_a ON t (a)", "CREATE UNIQUE INDEX t_u ON t (a, id) WHERE a > 5", "CREATE INDEX t_e ON t (lower(b))")
+		 "ALTER TABLE t DROP COLUMN gone, ADD COLUMN late int DEFAULT 5, ALTER b SET STATISTICS 50", "CREATE INDEX t_a ON t (a)", "CREATE UNIQUE INDEX t_u ON t (a, id) WHERE a > 5", "CREATE INDEX t_e ON t (lower(b))")
 	rows = c.digest(1, "t")
 	for n_ways, command in enumerate(("create_distributed_table('t', 'id', 4)", "change_shard_count('t', 3)", "undistribute_table('t')"), 1):
 		c.execute(2, "SELECT nodedb." + command)
@@ -51,6 +51,7 @@ def smoke(c):
 			equal(c.digest(i, "t"), rows, command)
 		nothing_is_left(c)
 		same_schema(c)
+		equal(c.execute(3, "SELECT DISTINCT attstattarget FROM pg_attribute WHERE attname = 'b' AND attrelid::regclass::text ~ '^t(_[0-9])?$'"), [("50",)], command)
 		poll("autovacuum knows of the rows", lambda: int(local(c, 2, "SELECT sum(n_live_tup) FROM pg_stat_user_tables WHERE relname LIKE CASE WHEN %d < 3 THEN 't\\__' ELSE 't' END"
 															   % n_ways)) > 15000, SECONDS)
 		for i in c:

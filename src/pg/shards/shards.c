@@ -663,13 +663,14 @@ distribute(const Sharding *p, Rows rows)
 		run_part(lfirst(lc));
 	heap = ddl_shards_to_partitioned(p->relid, &p->key);
 	shards = make_partitions(p, options, rows == ROWS_PREPARED);
-	hand_statistics_down(p->relid);
 	hand_validity_down(p->relid, shards, p->n_shards);
 	shard_privileges_pass_down(p->relid);
 	if (rows == ROWS_PREPARED)
 		ddl_shards_take(p->relid, shards, p->n_shards);
 	else if (rows == ROWS_HERE)
 		ddl_shards_spread(p->relid, heap, shards, p->n_shards);
+	/* ALTER TABLE adds a missing TOAST table, which fails under this subcommand's lock. A prepared shard has one only now. */
+	hand_statistics_down(p->relid);
 	drop(heap);
 	RemoveStatistics(p->relid, 0);
 	rel = table_open(p->relid, NoLock);
