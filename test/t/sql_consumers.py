@@ -221,6 +221,26 @@ def a_dropped_slot_repeats_nothing(c):
 
 
 @test
+def any_node_continues_after_the_snapshot_of_a_new_slot(c):
+    for option in "EXPORT_SNAPSHOT", "USE_SNAPSHOT":
+        with Load(c, list(c), "INSERT INTO t DEFAULT VALUES; INSERT INTO u DEFAULT VALUES") as load:
+            with Stream(c, 1) as creator, c.connect(1) as importer:
+                reader = creator if option == "USE_SNAPSHOT" else importer
+                creator.execute("SET default_transaction_isolation = serializable")
+                reader.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")
+                (_, _, snapshot, _), = creator.execute(
+                    "CREATE_REPLICATION_SLOT copied LOGICAL test_decoding " + option)
+                load.advance()
+                if reader is importer:
+                    importer.execute(f"SET TRANSACTION SNAPSHOT '{snapshot}'")
+                rows = [int(row) for row, in reader.execute("TABLE t UNION ALL TABLE u")]
+        rows += rows_in(read(c, 2, "get", "copied"))
+        equal(sorted(rows), sorted(int(row) for row, in c.execute(1, "TABLE t UNION ALL TABLE u")))
+        with Stream(c, 2) as stream:
+            stream.execute("DROP_REPLICATION_SLOT copied")
+
+
+@test
 def a_session_that_never_commits_still_frees_wal(c):
     with new_slot(c, "open") as slot, c.connect(1) as session:
         confirmed = "SELECT confirmed FROM nodedb.slots WHERE name = 'open'"

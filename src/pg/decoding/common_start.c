@@ -54,7 +54,7 @@ static uint64 run_query(const NewSlot *slot, const char *query)
 {
 	return internal_run(query, ARGUMENTS(ARGUMENT_TEXT(slot->name),
 										 {INT8ARRAYOID, slot->keepers, slot->keepers == 0},
-										 ARGUMENT_INT8(slot->made)));
+										 ARGUMENT_INT8(slot->made), ARGUMENT_INT8(slot->start)));
 }
 
 static void find_missing_node(void *arg)
@@ -77,13 +77,21 @@ static void advance_slot(void *arg)
 
 	/* Of two concurrent calls, one fails as it does for an existing slot. */
 	if (run_query(slot,
-				  "UPDATE nodedb.slots SET confirmed = greatest(confirmed, (SELECT max(begins)"
+				  "UPDATE nodedb.slots SET confirmed = greatest(confirmed, $4, (SELECT max(begins)"
 				  " FROM nodedb.slot_nodes WHERE slot = $1 AND made = $3))"
 				  " WHERE name = $1 AND made = $3 RETURNING confirmed") == 0)
 		ereport(ERROR, (errcode(ERRCODE_UNIQUE_VIOLATION),
 						errmsg("another session has replaced or dropped replication slot \"%s\"",
 							   slot->name)));
 	slot->start = (uint64) DatumGetInt64(internal_value(0, 1, &isnull));
+}
+
+uint64 common_start_set(const char *name, int64 made, uint64 entry)
+{
+	NewSlot slot = {name, made, .start = entry};
+
+	slots_run(advance_slot, &slot);
+	return slot.start;
 }
 
 uint64 common_start_await(const char *name, int64 made, void (*commit)(void))
@@ -107,6 +115,5 @@ uint64 common_start_await(const char *name, int64 made, void (*commit)(void))
 						   "it have finished."),
 				 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
 						 "(max_replication_slots). See its server log for errors.")));
-	slots_run(advance_slot, &slot);
-	return slot.start;
+	return common_start_set(name, made, 0);
 }

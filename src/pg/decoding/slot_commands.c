@@ -6,6 +6,7 @@
 #include "barrier.h"
 #include "common_start.h"
 #include "placement.h"
+#include "session/read_internal.h"
 #include "shmem.h"
 #include "slots.h"
 #include "state/member/databases.h"
@@ -21,16 +22,28 @@
 #include "replication/slot.h"
 #include "storage/standby.h"
 #include "tcop/tcopprot.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 #define DROP_POLL_US 100000
 #define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
 
+/* The result of CREATE_REPLICATION_SLOT. */
+enum
+{
+	COLUMN_NAME,
+	COLUMN_POSITION,
+	COLUMN_SNAPSHOT,
+	COLUMN_PLUGIN,
+	SLOT_COLUMNS
+};
+
 typedef struct NewSlot
 {
 	NameData name;
 	NameData plugin;
-	uint64 done; /* the last entry in its snapshot, or 0 */
+	int64 made;
+	uint64 done; /* the entry after which it starts, or 0 */
 } NewSlot;
 
 static NewSlot last_created;  /* by this process; a transient slot has no row for `done` */
@@ -46,47 +59,64 @@ uint64 slot_commands_snapshot_entry(const char *name)
 	return strcmp(NameStr(last_created.name), name) == 0 ? last_created.done : 0;
 }
 
-/*
- * The snapshot of an initial table copy contains everything up to some entry, and the consumer must
- * continue exactly there. Without a snapshot the position is not compared with anything, and the
- * slot itself determines where the stream starts.
- *
- * With several data groups, only a snapshot at a barrier contains a prefix of the merged order.
- */
-static XLogRecPtr position_of_new_slot(void)
+/* PostgreSQL protects the rows of a new slot's snapshot in this way, whether exported or used. */
+static bool has_snapshot(void)
 {
-	if (IsTransactionBlock() && FirstSnapshotSet && IsolationUsesXactSnapshot())
-		return position_of_log(slots_need_barriers() ? barrier_move_snapshot()
-													 : slots_entry_of_snapshot(),
-							   POSITION_END);
-	return position_of_log(applied_before + 1, POSITION_BEGINNING);
+	return TransactionIdIsValid(MyReplicationSlot->effective_xmin);
+}
+
+/*
+ * Replace the new slot's snapshot, under which nothing was read, with a current one. Returns the
+ * entry up to which that contains everything, and after which the consumer must continue. With
+ * several data groups, only a snapshot at a barrier contains a prefix of the merged order.
+ */
+static uint64 renew_snapshot(const char **exported)
+{
+	uint64 entry;
+
+	(void) GetTransactionSnapshot();
+	if (slots_need_barriers())
+		entry = barrier_move_snapshot();
+	else
+	{
+		read_snapshot_install(NULL, read_snapshot_copy(GetLatestSnapshot(), TopTransactionContext),
+							  0);
+		entry = slots_entry_of_snapshot();
+	}
+	if (*exported != NULL)
+		*exported = ExportSnapshot(GetTransactionSnapshot());
+	return entry;
+}
+
+/* The transaction of the slot's snapshot cannot commit yet. */
+static void run_separately(void (*function)(void *arg))
+{
+	if (IsTransactionState())
+		databases_run(MyDatabaseId, function, &last_created, sizeof(last_created));
+	else
+		function(&last_created);
 }
 
 static void share_slot(void *arg)
 {
-	const NewSlot *slot = arg;
+	NewSlot *slot = arg;
 
 	slots_check_new_name(NameStr(slot->name));
-	slots_adopt(NameStr(slot->name), NameStr(slot->plugin), slot->done);
+	slot->made = slots_adopt(NameStr(slot->name), NameStr(slot->plugin), 0);
 }
 
-/* Otherwise another node could create a later slot with this name, whose consumer has a gap. */
-static void share_new_slot(XLogRecPtr start)
+static void await_other_nodes(void *arg)
 {
-	NewSlot slot = {MyReplicationSlot->data.name, MyReplicationSlot->data.plugin,
-					position_is_beginning(start) ? 0 : position_entry(start)};
+	NewSlot *slot = arg;
 
-	last_created = slot;
-	if (slots_mine_is_transient() || RecoveryInProgress())
-		return;
-	/* An error after the commit would drop the only slot that has all changes. */
-	HOLD_CANCEL_INTERRUPTS();
-	/* The transaction of the slot's snapshot cannot commit yet. */
-	if (IsTransactionState())
-		databases_run(MyDatabaseId, share_slot, &slot, sizeof(slot));
-	else
-		share_slot(&slot);
-	RESUME_CANCEL_INTERRUPTS();
+	slot->done = common_start_await(NameStr(slot->name), slot->made, NULL);
+}
+
+static void start_after_snapshot(void *arg)
+{
+	NewSlot *slot = arg;
+
+	(void) common_start_set(NameStr(slot->name), slot->made, slot->done);
 }
 
 void slot_commands_refuse_new(void)
@@ -117,78 +147,88 @@ static XLogRecPtr skip_earlier_commits(void)
 	return start;
 }
 
-/* Behind a load balancer, the consumer's first stream can go to any node. */
-static XLogRecPtr await_other_nodes(void)
+/*
+ * Behind a load balancer, the consumer's first stream can go to any node. So a cluster-wide slot
+ * starts, and takes its snapshot, when all nodes have it.
+ */
+static XLogRecPtr choose_log_position(bool is_shared, const char **exported)
 {
-	const char *name = NameStr(MyReplicationSlot->data.name);
-	ClusterSlot slot;
+	bool renews = has_snapshot() && (*exported == NULL || !RecoveryInProgress());
 
-	slots_find(name, &slot);
-	return position_of_log(common_start_await(name, (int64) slot.made, NULL), POSITION_END);
+	if (is_shared)
+		run_separately(await_other_nodes);
+	if (renews)
+		last_created.done = renew_snapshot(exported);
+	if (renews && is_shared)
+		run_separately(start_after_snapshot);
+	/* Otherwise the position is not compared with anything, and the slot determines the start. */
+	if (renews || is_shared)
+		return position_of_log(last_created.done, POSITION_END);
+	return position_of_log(applied_before + 1, POSITION_BEGINNING);
 }
 
 /*
  * PostgreSQL has no hook before CREATE_REPLICATION_SLOT, so the slot already exists. Returns its
- * position if that has changed.
+ * position if that has changed, and can replace the name of its exported snapshot.
  */
-static XLogRecPtr complete_new_slot(void)
+static XLogRecPtr complete_new_slot(const char **exported)
 {
 	bool is_persistent = MyReplicationSlot->data.persistency == RS_PERSISTENT;
+	bool is_in_log = nodedb_stream_positions == POSITIONS_LOG;
+	bool is_shared = is_in_log && !slots_mine_is_transient() && !RecoveryInProgress();
 	XLogRecPtr start = InvalidXLogRecPtr;
 
+	last_created = (NewSlot){MyReplicationSlot->data.name, MyReplicationSlot->data.plugin};
 	/* PostgreSQL drops such a slot after an error. */
 	if (is_persistent)
 		MyReplicationSlot->data.persistency = RS_EPHEMERAL;
 	if (!IsTransactionState() && !RecoveryInProgress())
 		start = skip_earlier_commits();
-	if (nodedb_stream_positions == POSITIONS_LOG)
+	if (is_in_log && slots_lack_barriers())
+		slots_refuse_old_version();
+	/* Otherwise another node could create a later slot with this name, whose consumer has a gap. */
+	if (is_shared)
 	{
-		if (slots_lack_barriers())
-			slots_refuse_old_version();
-		start = position_of_new_slot();
-		share_new_slot(start);
+		/* An error after the commit would drop the only slot that has all changes. */
+		HOLD_CANCEL_INTERRUPTS();
+		run_separately(share_slot);
+		RESUME_CANCEL_INTERRUPTS();
 	}
 	if (is_persistent)
 		ReplicationSlotPersist();
-	if (position_is_beginning(start) && !slots_mine_is_transient() && !IsTransactionState() &&
-		!RecoveryInProgress())
-		start = await_other_nodes();
-	return start;
+	return is_in_log ? choose_log_position(is_shared, exported) : start;
 }
 
-/* The columns are name, position, snapshot and plugin. */
 int slot_commands_send_new(const char *data, size_t len, const PQcommMethods *methods)
 {
 	StringInfoData row;
 	StringInfoData changed;
-	char position[32];
-	XLogRecPtr start = complete_new_slot();
-	int n;
+	const char *columns[SLOT_COLUMNS];
+	XLogRecPtr start;
 	int result;
 
 	initStringInfo(&row);
 	appendBinaryStringInfo(&row, data, len);
-	pq_beginmessage(&changed, 'D');
-	n = pq_getmsgint(&row, 2);
-	pq_sendint16(&changed, n);
-	for (int i = 0; i < n; i++)
+	if (pq_getmsgint(&row, 2) != SLOT_COLUMNS)
+		elog(ERROR, "nodedb: CREATE_REPLICATION_SLOT has an unexpected result");
+	for (int i = 0; i < SLOT_COLUMNS; i++)
 	{
 		int size = (int) pq_getmsgint(&row, 4);
-		const char *value = size < 0 ? NULL : pq_getmsgbytes(&row, size);
 
-		if (i == 1 && start != InvalidXLogRecPtr)
-		{
-			size = snprintf(position, sizeof(position), "%X/%X", LSN_FORMAT_ARGS(start));
-			value = position;
-		}
-		else if (i == 2 && value != NULL)
-		{
-			value = snapshot_names_qualify(pnstrdup(value, size));
-			size = (int) strlen(value);
-		}
-		pq_sendint32(&changed, size);
-		if (value != NULL)
-			pq_sendbytes(&changed, value, size);
+		columns[i] = size < 0 ? NULL : pnstrdup(pq_getmsgbytes(&row, size), size);
+	}
+	start = complete_new_slot(&columns[COLUMN_SNAPSHOT]);
+	if (start != InvalidXLogRecPtr)
+		columns[COLUMN_POSITION] = psprintf("%X/%X", LSN_FORMAT_ARGS(start));
+	if (columns[COLUMN_SNAPSHOT] != NULL)
+		columns[COLUMN_SNAPSHOT] = snapshot_names_qualify(columns[COLUMN_SNAPSHOT]);
+	pq_beginmessage(&changed, 'D');
+	pq_sendint16(&changed, SLOT_COLUMNS);
+	for (int i = 0; i < SLOT_COLUMNS; i++)
+	{
+		pq_sendint32(&changed, columns[i] != NULL ? strlen(columns[i]) : -1);
+		if (columns[i] != NULL)
+			pq_sendbytes(&changed, columns[i], (int) strlen(columns[i]));
 	}
 	result = methods->putmessage('D', changed.data, changed.len);
 	pfree(changed.data);

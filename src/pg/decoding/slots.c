@@ -179,6 +179,7 @@ typedef struct Row
 	const char *name;
 	const char *plugin;
 	uint64 done;
+	int64 made;
 	bool is_gone;
 	bool remains;
 	ClusterSlot *slot;
@@ -284,15 +285,15 @@ int64 slots_insert(const char *name, const char *plugin, uint64 confirmed)
 
 static void insert_slot_rows(void *arg)
 {
-	const Row *row = arg;
+	Row *row = arg;
 
+	row->made = slots_insert(row->name, row->plugin, row->done);
 	internal_run("INSERT INTO nodedb.slot_nodes (slot, node, made, begins) VALUES ($1, $2, $3, $4)",
 				 ARGUMENTS(ARGUMENT_TEXT(row->name), ARGUMENT_INT8(nodedb_shared->self),
-						   ARGUMENT_INT8(slots_insert(row->name, row->plugin, row->done)),
-						   ARGUMENT_INT8(row->done)));
+						   ARGUMENT_INT8(row->made), ARGUMENT_INT8(row->done)));
 }
 
-void slots_adopt(const char *name, const char *plugin, uint64 done)
+int64 slots_adopt(const char *name, const char *plugin, uint64 done)
 {
 	Row row = {.name = name, .plugin = plugin, .done = done};
 
@@ -302,6 +303,7 @@ void slots_adopt(const char *name, const char *plugin, uint64 done)
 						errhint("The node advances its WAL position automatically. Try again in "
 								"a minute.")));
 	run_in_transaction(insert_slot_rows, &row, true);
+	return row.made;
 }
 
 static void delete_slot_rows(void *arg)

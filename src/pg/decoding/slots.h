@@ -49,8 +49,8 @@ extern void slots_run(void (*what)(void *arg), void *arg);
 extern void slots_find(const char *name, ClusterSlot *slot);
 /* The same for a consumer. Raises 42704 for a dropped slot, which could repeat its changes. */
 extern void slots_find_for_consumer(const char *name, ClusterSlot *slot);
-/* Make a local slot cluster-wide. Its consumer has the entries up to `done`. */
-extern void slots_adopt(const char *name, const char *plugin, uint64 done);
+/* Make a local slot cluster-wide. Its consumer has the entries up to `done`. Returns `made`. */
+extern int64 slots_adopt(const char *name, const char *plugin, uint64 done);
 /* Drop the slot on all nodes. is_gone says that this node has already dropped it. */
 extern void slots_drop(const char *name, bool is_gone);
 /* Whether any connected node still has a slot with this name. */

@@ -272,7 +272,7 @@ static uint64 begin_cluster_slot(XLogRecPtr position, bool *merges)
 	{
 		if (position != InvalidXLogRecPtr && !position_is_beginning(position))
 			refuse_positions("is node-local and cannot use log positions", "node");
-		slots_adopt(my_slot(), NameStr(MyReplicationSlot->data.plugin), done);
+		(void) slots_adopt(my_slot(), NameStr(MyReplicationSlot->data.plugin), done);
 		slots_find(my_slot(), &slot);
 	}
 	if (!slot.uses_barriers && *merges)
