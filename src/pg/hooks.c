@@ -383,6 +383,16 @@ static void earlier_object_access(ObjectAccessType access, Oid class, Oid object
 		earlier.object_access(access, class, object, sub, arg);
 }
 
+/*
+ * An exiting process drops its temporary objects, which concern no module. A FATAL error skips
+ * PG_FINALLY, so the modules may still point to the freed memory of the interrupted command.
+ */
+static bool sees_access(ObjectAccessHook *row, ObjectAccessType access)
+{
+	return likely(!proc_exit_inprogress) || access != OAT_DROP || row == later_object_access ||
+		   row == earlier_object_access;
+}
+
 /* Define the functions outer_utility(), inner_utility() and so on, which enter the tables. */
 #define DEFINE_ENTRIES(side)                                                                       \
 	static void side##_utility(PlannedStmt *pstmt, const char *source, bool read_only_tree,        \
@@ -418,7 +428,8 @@ static void earlier_object_access(ObjectAccessType access, Oid class, Oid object
 									 void *arg)                                                    \
 	{                                                                                              \
 		for (size_t i = 0; i < lengthof(side##_object_access_rows); i++)                           \
-			side##_object_access_rows[i](access, class, object, sub, arg);                         \
+			if (sees_access(side##_object_access_rows[i], access))                                 \
+				side##_object_access_rows[i](access, class, object, sub, arg);                     \
 	}
 
 DEFINE_ENTRIES(outer)

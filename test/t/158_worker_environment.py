@@ -221,6 +221,18 @@ def own_queries_may_use_views_that_the_session_may_not(c):
 
 
 @test
+def a_session_with_temporary_tables_can_end_inside_a_schema_change(c):
+    ends = "AS SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)::text"
+    for command in (f"CREATE TABLE ended {ends}", f"CREATE TEMP TABLE ended {ends}",
+                    f"CREATE MATERIALIZED VIEW ended {ends}", "CREATE TABLE pg_temp.own ()"):
+        with c.connect(1) as session:
+            session.execute("SET exit_on_error = on; CREATE TEMP TABLE own (id serial)")
+            fails("42P07" if "own" in command else "57P01", session.execute, command)
+        poll("the table's drop", lambda: not c.execute(
+            1, "SELECT FROM pg_class WHERE relname IN ('own', 'ended')"))
+
+
+@test
 def errors_that_nodedb_expects_do_not_trigger_exit_on_error(c):
     with c.connect(1, timeout=60) as session:
         session.execute("SET exit_on_error = on")
