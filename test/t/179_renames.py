@@ -76,13 +76,14 @@ def no_change_of_a_tables_row_type_voids_row_locks(c):
 
 @test
 def a_new_column_waits_for_the_writers_of_a_table_of_its_rows(c):
-    make(c, "CREATE TABLE audited (a int); CREATE TABLE audit (old audited)")
+    make(c, "CREATE TABLE root (a int); CREATE TABLE audited () INHERITS (root);"
+         "CREATE TABLE audit (old audited)")
     copy = "INSERT INTO audit VALUES (json_populate_record(NULL::audited, '{}'))"
     cases = ((copy, "audit", "TABLE audited"), ("INSERT INTO audited VALUES (1)", "audited", copy))
     for number, (first, table, second) in enumerate(cases):
         with c.connect(2) as writer, c.connect(1) as migration:
             writer.execute("BEGIN;" + first)
-            migration.send(f"ALTER TABLE audited ADD c{number} int")
+            migration.send(f"ALTER TABLE root ADD c{number} int")
             poll("its wait", lambda: local(c, 2, "SELECT (SELECT 1 FROM pg_locks WHERE NOT granted"
                                            f" AND relation = '{table}'::regclass)"))
             writer.execute(second + "; COMMIT")

@@ -243,6 +243,16 @@ add_tables_with(DdlCommand *c, Oid type)
 		add_after_ancestors(c, lfirst_oid(lc));
 }
 
+/* The command can add or drop columns of the relations that it has found. */
+static void
+add_rekeyed(DdlCommand *c)
+{
+	ListCell   *lc;
+
+	foreach(lc, c->scope == DDL_CLUSTER ? c->relations : NIL)
+		c->rekeyed = list_concat_unique_oid(c->rekeyed, row_type_keys_users(lfirst_oid(lc)));
+}
+
 static void
 add_type(DdlCommand *c, List *names)
 {
@@ -471,6 +481,7 @@ classify_view(DdlCommand *c)
 	{
 		add_relation(c, existing);
 		by_found(c);
+		add_rekeyed(c);
 		return;
 	}
 	if (!c->fresh)
@@ -621,8 +632,8 @@ classify_alter_table(DdlCommand *c)
 		if (c->scope == DDL_CLUSTER)
 			c->relations = lappend_oid(list_delete_oid(c->relations, relid), relid);
 	}
-	else if (changes_fields && c->scope == DDL_CLUSTER)
-		c->rekeyed = row_type_keys_users(relid);
+	else if (changes_fields)
+		add_rekeyed(c);
 	ddl_refuse_alter_table(c, stmt, relid);
 	/* Where the file lies is a matter of the node. */
 	if (only_place && c->scope == DDL_CLUSTER)
