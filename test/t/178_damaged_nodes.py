@@ -174,6 +174,27 @@ def a_constraint_that_a_partitioned_table_cannot_have_does_not_leave(_):
 
 
 @test
+def nothing_needs_the_library_after_leaving(_):
+    with Cluster(nodes=1) as c:
+        c.execute(1, "CREATE DATABASE original")
+        with c.connect(1, database="original") as session:
+            session.execute("CREATE TABLE t (id serial); INSERT INTO t DEFAULT VALUES")
+        with c.connect(1) as session:
+            session.execute("SET nodedb.replicate_ddl = off")
+            session.execute("CREATE DATABASE copy TEMPLATE original")
+        make(c, "CREATE TYPE region AS ENUM ('eu'); CREATE TABLE t (r region)",
+             "SELECT nodedb.create_distributed_table('t', 'r', 2)")
+        assert "hash" in fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()").detail
+        c.execute(1, "SELECT nodedb.undistribute_table('t')")
+        c.execute(1, "SELECT nodedb.leave_cluster()")
+        c.execute(1, "DROP EXTENSION nodedb")
+        with c.connect(1, database="copy") as session:
+            equal(session.execute("SELECT FROM pg_extension WHERE extname = 'nodedb'"), [])
+            session.execute("INSERT INTO t DEFAULT VALUES")
+            equal(session.value("SELECT count(DISTINCT id) FROM t"), "2")
+
+
+@test
 def row_triggers_still_see_their_table_after_leaving(_):
     with Cluster(nodes=2, init_options="data_groups => 2") as c:
         make(c, "CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql"

@@ -12,7 +12,7 @@
  * 3. Each step can be repeated, so a new call resumes the work.
  * 4. No table keeps a global key, because PostgreSQL would enforce it only within each shard.
  *    Nor does a sharded table keep a constraint that would make its dump fail to restore, or a
- *    row trigger that would behave differently.
+ *    row trigger that would behave differently, or a key that only the library can hash.
  * 5. No index that is set aside returns to use, and a damaged table does only with `force`.
  * 6. The last member first applies all commits, and a node without contact its whole log. If it is
  *    stuck, `force` gives up the rest.
@@ -45,14 +45,19 @@
 #include <unistd.h>
 
 #include "access/xact.h"
+#include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/pg_constraint.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_opclass.h"
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_trigger.h"
 #include "commands/dbcommands.h"
+#include "commands/extension.h"
 #include "miscadmin.h"
 #include "replication/syncrep.h"
 #include "utils/guc.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
 
 PG_FUNCTION_INFO_V1(nodedb_leave_cluster);
@@ -267,6 +272,23 @@ static void check_trigger(HeapTuple row, Obstacle *found)
 				NameStr(form->tgname))};
 }
 
+static void check_partition_key(HeapTuple row, Obstacle *found)
+{
+	Oid table = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
+	HeapTuple cached = SearchSysCacheCopy1(PARTRELID, ObjectIdGetDatum(table));
+	const oidvector *classes;
+	bool is_null;
+
+	if (cached == NULL || !shard_tree_is_sharded(table))
+		return;
+	classes = (oidvector *) DatumGetPointer(
+		SysCacheGetAttr(PARTRELID, cached, Anum_pg_partitioned_table_partclass, &is_null));
+	for (int i = 0; i < classes->dim1; i++)
+		if (getExtensionOfObject(OperatorClassRelationId, classes->values[i]) ==
+			get_extension_oid("nodedb", false))
+			*found = (Obstacle){table, "PostgreSQL alone could not hash its distribution column."};
+}
+
 static void search_catalog(Oid catalog, void (*check)(HeapTuple, Obstacle *), Obstacle *found)
 {
 	SysScanDesc scan = catalog_scan_all(catalog);
@@ -287,6 +309,8 @@ static bool find_obstacle(const GlobalKey *key, Obstacle *found)
 											get_rel_name(key->index))};
 	search_catalog(ConstraintRelationId, check_constraint, found);
 	search_catalog(TriggerRelationId, check_trigger, found);
+	if (OidIsValid(nodedb_am_oid()))
+		search_catalog(PartitionedRelationId, check_partition_key, found);
 	return found->detail != NULL;
 }
 
@@ -395,6 +419,15 @@ static void clean_database(void *arg)
 	ForceSyncCommit();
 }
 
+/* Shards cannot be merged here. If they need that, all tables stay, and so does the extension. */
+static void convert_local_database(void *arg)
+{
+	Obstacle obstacle;
+
+	if (OidIsValid(nodedb_am_oid()) && !find_obstacle(find_global_key(), &obstacle))
+		convert_to_heap(arg);
+}
+
 /* ---- steps ---- */
 
 /* A removed node must not apply its remaining entries to heap tables. */
@@ -448,26 +481,56 @@ static void release_sessions(void)
 	sessions_wait_for_all(databases_list());
 }
 
-/* The home database comes last, because its step removes the marks of all databases. */
+static void clean_and_report(Oid database)
+{
+	bool remains = false;
+
+	databases_stop_workers(database);
+	databases_run(database, clean_database, &remains, sizeof(remains));
+	if (remains)
+		ereport(WARNING,
+				(errmsg("extension nodedb remains in database \"%s\" because other objects "
+						"depend on it",
+						get_database_name(database)),
+				 errhint("Run DROP EXTENSION nodedb in that database to list them. Remove "
+						 "them and the extension before you remove the library.")));
+}
+
+static List *list_local_databases(void)
+{
+	SysScanDesc scan = catalog_scan_all(DatabaseRelationId);
+	List *databases = NIL;
+	HeapTuple row;
+
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
+
+		/* A lower limit marks a database whose drop was interrupted. */
+		if (form->datallowconn && form->datconnlimit >= -1 && !databases_is_replicated(form->oid))
+			databases = lappend_oid(databases, form->oid);
+	}
+	catalog_scan_end(scan);
+	return databases;
+}
+
+/*
+ * A node-local database can be the copy of a replicated template, even one from this departure. The
+ * home database comes last, because its step removes the marks of all databases.
+ */
 static void clean_databases(void)
 {
-	List *databases = databases_list();
+	List *replicated = list_delete_first(databases_list());
+	ListCell *cell;
 
-	for (int i = list_length(databases) - 1; i >= 0; i--)
+	foreach (cell, replicated)
+		clean_and_report(lfirst_oid(cell));
+	foreach (cell, list_difference_oid(list_local_databases(), replicated))
 	{
-		Oid database = list_nth_oid(databases, i);
-		bool remains = false;
-
-		databases_stop_workers(database);
-		databases_run(database, clean_database, &remains, sizeof(remains));
-		if (remains)
-			ereport(WARNING,
-					(errmsg("extension nodedb remains in database \"%s\" because other objects "
-							"depend on it",
-							get_database_name(database)),
-					 errhint("Run DROP EXTENSION nodedb in that database to list them. Remove "
-							 "them and the extension before you remove the library.")));
+		(void) convert_database(lfirst_oid(cell), convert_local_database);
+		clean_and_report(lfirst_oid(cell));
 	}
+	clean_and_report(MyDatabaseId);
 }
 
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
