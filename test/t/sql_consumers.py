@@ -214,10 +214,18 @@ def a_dropped_slot_repeats_nothing(c):
     with paused(c, 2, "slots"):
         insert(c, "t")
         read(c, 1, "get", "leftover")
-        c.execute(1, "SELECT nodedb.drop_slot('leftover')")
+        c.execute(1, "BEGIN; SELECT nodedb.drop_slot('leftover'); COMMIT")
         fails("42704", read, c, 2, "get", "leftover")
         with Stream(c, 2) as stream:
             fails("42704", stream.start, "leftover")
+
+
+@test
+def the_name_of_a_dropped_slot_is_free_at_once(c):
+    for node in c:
+        with Stream(c, node) as stream:
+            stream.execute("CREATE_REPLICATION_SLOT again LOGICAL test_decoding")
+        c.execute(1, "SELECT nodedb.drop_slot('again')")
 
 
 @test

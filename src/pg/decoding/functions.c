@@ -6,9 +6,11 @@
 #include "common_start.h"
 #include "internal.h"
 #include "plugin.h"
+#include "state/member/databases.h"
 #include "util/position.h"
 
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "access/xlog.h"
 #include "executor/spi.h"
 #include "fmgr.h"
@@ -101,6 +103,16 @@ Datum nodedb_create_slot(PG_FUNCTION_ARGS)
 	return make_result_row(fcinfo, position_of_log(start, POSITION_END));
 }
 
+static void delete_slot(void *name)
+{
+	slots_drop(name, false);
+}
+
+static void await_drop(void *name)
+{
+	slots_await_drop(name);
+}
+
 Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 {
 	char *name = text_to_cstring(PG_GETARG_TEXT_PP(0));
@@ -111,7 +123,15 @@ Datum nodedb_drop_slot(PG_FUNCTION_ARGS)
 	if (!slot.known)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("cluster-wide replication slot \"%s\" does not exist", name)));
-	slots_drop(name, false);
+	/* Outside a larger transaction, the name should be free when the call returns. */
+	if (IsTransactionBlock() || IsSubTransaction() || XactReadOnly ||
+		TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		slots_drop(name, false);
+	else
+	{
+		databases_run(MyDatabaseId, delete_slot, name, strlen(name) + 1);
+		databases_run(MyDatabaseId, await_drop, name, strlen(name) + 1);
+	}
 	PG_RETURN_VOID();
 }
 

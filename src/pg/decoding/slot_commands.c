@@ -25,9 +25,6 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-#define DROP_POLL_US 100000
-#define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
-
 /* The result of CREATE_REPLICATION_SLOT. */
 enum
 {
@@ -252,9 +249,6 @@ void slot_commands_drop_elsewhere(void)
 	if (!slot.known)
 		return;
 	slots_drop(name, true);
-	for (int i = 0; i < DROP_POLLS && !IsTransactionState() && slots_remain(name); i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		pg_usleep(DROP_POLL_US);
-	}
+	if (!IsTransactionState())
+		slots_await_drop(name);
 }

@@ -32,6 +32,9 @@
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
+#define DROP_POLL_US 100000
+#define DROP_POLLS 50 /* limits the wait for a slow node, or one with another wal_level */
+
 bool slots_mine_is_transient(void)
 {
 	uint32 subscription;
@@ -348,12 +351,18 @@ static void find_remaining(void *arg)
 	row->remains = SPI_processed > 0;
 }
 
-bool slots_remain(const char *name)
+void slots_await_drop(const char *name)
 {
 	Row row = {.name = name};
 
-	run_in_transaction(find_remaining, &row, false);
-	return row.remains;
+	for (int i = 0; i < DROP_POLLS; i++)
+	{
+		run_in_transaction(find_remaining, &row, false);
+		if (!row.remains)
+			return;
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(DROP_POLL_US);
+	}
 }
 
 /* A slot that is still being dropped counts, because the slot sync worker would drop the new one. */

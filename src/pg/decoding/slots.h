@@ -53,8 +53,11 @@ extern void slots_find_for_consumer(const char *name, ClusterSlot *slot);
 extern int64 slots_adopt(const char *name, const char *plugin, uint64 done);
 /* Drop the slot on all nodes. is_gone says that this node has already dropped it. */
 extern void slots_drop(const char *name, bool is_gone);
-/* Whether any connected node still has a slot with this name. */
-extern bool slots_remain(const char *name);
+/*
+ * Wait a few seconds at most, until no connected node has a slot with this name. Call this after the
+ * drop has committed, outside a transaction or at READ COMMITTED.
+ */
+extern void slots_await_drop(const char *name);
 /* Raise an error if a new local slot with this name would be taken for a cluster-wide one. */
 extern void slots_check_new_name(const char *name);
 /* The highest entry that is visible in the transaction's snapshot. */
