@@ -14,13 +14,37 @@
  * 3. Only session/foreign.c registers another callback, because it must precede that of a foreign
  *    data wrapper, which can be registered at any time.
  * 4. No function before session_at_xact() keeps a lock that an earlier ticket may need.
+ * 5. An exiting process commits only node-local changes, such as the drop of its temporary tables,
+ *    and calls no module for that. A FATAL error skips PG_FINALLY, so their state may be that of the
+ *    interrupted command. For the same reason, they see neither the drops (hooks.c) nor the
+ *    invalidations (util/relcache_callbacks.c).
  */
 #include "transaction_end.h"
 
+#include "capture/writeset.h"
 #include "scale/keys/keys.h"
+#include "util/process_mode.h"
+
+#include "storage/ipc.h"
+
+/* Invariant 5. */
+static bool is_commit_at_exit(XactEvent event)
+{
+	if (!proc_exit_inprogress || (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_COMMIT))
+		return false;
+	if (event == XACT_EVENT_PRE_COMMIT && writeset_has_ops())
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot change replicated tables while the process exits")));
+	return true;
+}
 
 static void at_xact(XactEvent event, void *arg)
 {
+	if (is_commit_at_exit(event))
+		return;
+	if (proc_exit_inprogress)
+		apply_mode_at_exit();
+
 	/* These are first, because they run other transactions when a worker starts (jobs/standby.c). */
 	cron_at_xact(event);		 /* lets only the runner start pg_cron's jobs */
 	subscription_at_xact(event); /* records a subscription's progress and catalog changes */
@@ -84,6 +108,8 @@ static void at_xact(XactEvent event, void *arg)
 static void at_subxact(SubXactEvent event, SubTransactionId mine, SubTransactionId parent,
 					   void *arg)
 {
+	if (proc_exit_inprogress)
+		apply_mode_at_exit();
 	value_names_at_subxact(event, mine);		/* names of objects in written values */
 	direct_heap_at_subxact(event);				/* counts of captured rows */
 	claims_at_subxact(event, mine);				/* new values of global keys */

@@ -223,13 +223,22 @@ def own_queries_may_use_views_that_the_session_may_not(c):
 @test
 def a_session_with_temporary_tables_can_end_inside_a_schema_change(c):
     ends = "AS SELECT pg_terminate_backend(pg_backend_pid()), pg_sleep(60)::text"
+    c.execute(1, "CREATE FUNCTION ends(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN"
+              " PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60); END$$")
     for command in (f"CREATE TABLE ended {ends}", f"CREATE TEMP TABLE ended {ends}",
+                    "CREATE TABLE ended AS SELECT 1 AS a; CREATE INDEX ON ended (ends(a))",
                     f"CREATE MATERIALIZED VIEW ended {ends}", "CREATE TABLE pg_temp.own ()"):
         with c.connect(1) as session:
             session.execute("SET exit_on_error = on; CREATE TEMP TABLE own (id serial)")
             fails("42P07" if "own" in command else "57P01", session.execute, command)
         poll("the table's drop", lambda: not c.execute(
             1, "SELECT FROM pg_class WHERE relname IN ('own', 'ended')"))
+
+
+@test
+def a_block_can_free_its_memory_after_an_error_in_planning(c):
+    """Only a server with assertions notices a fault."""
+    fails("22012", c.execute, 1, "DO $$ DECLARE x int; BEGIN x := 1 / 0; END $$")
 
 
 @test

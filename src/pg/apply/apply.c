@@ -18,6 +18,7 @@
 #include "state/replica/held_rows.h"
 #include "shmem.h"
 #include "util/planted_bugs.h"
+#include "util/rethrow.h"
 
 #include "access/xact.h"
 #include "catalog/namespace.h"
@@ -705,10 +706,9 @@ void apply_release_pins(ApplyBody *a)
 /* fetch NULL: the body is whole. */
 static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 {
-	bool was_active = apply_active;
+	bool was_active = apply_mode_begin();
 	MemoryContext caller = MemoryContextSwitchTo(a->cx);
 
-	apply_active = true;
 	apply_writer = &a->writer;
 	at_rows = true;
 	PG_TRY();
@@ -731,16 +731,16 @@ static void go_on(ApplyBody *a, ApplyFetch fetch, void *ctx)
 	}
 	PG_CATCH();
 	{
-		apply_active = was_active;
+		apply_mode_end(was_active);
 		apply_writer = NULL;
 		MemoryContextSwitchTo(caller);
 		apply_writer_failed();
 		apply_index_failed();
-		PG_RE_THROW();
+		rethrow_error();
 	}
 	PG_END_TRY();
 	at_rows = false;
-	apply_active = was_active;
+	apply_mode_end(was_active);
 	apply_writer = NULL;
 	MemoryContextSwitchTo(caller);
 }

@@ -379,19 +379,19 @@ static pg_noinline List *gathered_tables(void)
 
 static void drop_gathered_rows(void)
 {
-	bool was_applying = apply_active;
+	bool was_applying;
 
 	/* No group can become ready between this decision and the commit. */
 	held_rows_begin_schema_change();
 	/* The new files must not be captured as deletions. */
-	apply_active = true;
+	was_applying = apply_mode_begin();
 	PG_TRY();
 	{
 		empty_remote_tables(gathered_tables());
 	}
 	PG_FINALLY();
 	{
-		apply_active = was_applying;
+		apply_mode_end(was_applying);
 	}
 	PG_END_TRY();
 }

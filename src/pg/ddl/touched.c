@@ -45,7 +45,6 @@
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
-#include "storage/ipc.h"
 #include "utils/builtins.h"
 #include "utils/acl.h"
 #include "utils/fmgroids.h"
@@ -169,8 +168,7 @@ ddl_touched_end(DdlCommand *outer)
 bool
 ddl_is_running(void)
 {
-	/* A FATAL error does not call ddl_touched_end(). */
-	return current != NULL && !proc_exit_inprogress && current->scope == DDL_CLUSTER;
+	return current != NULL && current->scope == DDL_CLUSTER;
 }
 
 /* ---- when the command is done ---- */

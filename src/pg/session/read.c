@@ -39,6 +39,7 @@
 #include "shmem.h"
 #include "transaction_end.h"
 #include "util/process_mode.h"
+#include "util/rethrow.h"
 #include "capture/readset.h"
 #include "capture/writeset_internal.h"
 
@@ -795,7 +796,7 @@ run_change(QueryDesc *query, const ExecutorCall *call)
 	{
 		MemoryContextSwitchTo(context);
 		read_change_failed();
-		PG_RE_THROW();
+		rethrow_error();
 	}
 	PG_END_TRY();
 	if (query->estate->es_processed == 0)
@@ -864,7 +865,7 @@ run_insert(QueryDesc *query, const ExecutorCall *call)
 	PG_CATCH();
 	{
 		insert_failed(context);
-		PG_RE_THROW();
+		rethrow_error();
 	}
 	PG_END_TRY();
 }

@@ -27,6 +27,7 @@
  */
 #include "read_function.h"
 #include "read_internal.h"
+#include "util/rethrow.h"
 
 #include "tid_flow.h"
 
@@ -221,7 +222,7 @@ static void confirm_error(MemoryContext context)
 		PG_CATCH();                                                                                \
 		{                                                                                          \
 			confirm_error(caller);                                                                 \
-			PG_RE_THROW();                                                                         \
+			rethrow_error();                                                                       \
 		}                                                                                          \
 		PG_END_TRY();                                                                              \
 	} while (0)

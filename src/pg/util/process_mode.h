@@ -21,6 +21,12 @@ extern bool apply_prepares;
 /* The applier's transaction contains only this ticket, and the ticket is at the turnstile. */
 extern bool apply_alone;
 
+/* Set apply_active for one call in any process. Pass the result to apply_mode_end(). */
+extern bool apply_mode_begin(void);
+extern void apply_mode_end(bool was_active);
+/* End such a call after a FATAL error, so that a session's abort is not taken for an applier's. */
+extern void apply_mode_at_exit(void);
+
 /*
  * Raise an error that makes the applier retry the entry with apply_alone set. Call this before work
  * that must not be repeated or batched.

@@ -166,10 +166,10 @@ static void take_names(void *arg)
 static void run_as_applier(void (*run)(void *request), StringInfo request)
 {
 	RowAccess access = {.is_empty = is_unclaimed};
-	bool was_applying = apply_active;
+	bool was_applying = apply_mode_begin();
 	ExecutorCheckPerms_hook_type check_permissions = permission_hook_replace(NULL);
 
-	ddl_in_branch = held_rows_ignore_marks = apply_active = true;
+	ddl_in_branch = held_rows_ignore_marks = true;
 	PG_TRY();
 	{
 		row_access_run(&access, run, request);
@@ -177,7 +177,7 @@ static void run_as_applier(void (*run)(void *request), StringInfo request)
 	PG_FINALLY();
 	{
 		ddl_in_branch = held_rows_ignore_marks = false;
-		apply_active = was_applying;
+		apply_mode_end(was_applying);
 		(void) permission_hook_replace(check_permissions);
 	}
 	PG_END_TRY();

@@ -28,6 +28,7 @@
 #include "state/replica/replicas.h"
 #include "shmem.h"
 #include "util/catalog_scan.h"
+#include "util/rethrow.h"
 #include "util/user_code.h"
 
 #include "access/genam.h"
@@ -464,7 +465,7 @@ static void run_with_batch(QueryDesc *query, const ExecutorCall *call)
 		if (batch->tables != NIL && !batch->has_partial_row && is_about_a_row(geterrcode()) &&
 			GetUserId() == role && ActiveSnapshotSet() && GetActiveSnapshot() == snapshot)
 			raise_first_error(batch);
-		PG_RE_THROW();
+		rethrow_error();
 	}
 	PG_END_TRY();
 }
