@@ -781,6 +781,14 @@ def grants_on_shards_and_functions_keep_their_meaning(c):
 
 
 @test
+def a_load_can_ask_for_frozen_rows(c):
+    with schema(c, "frozen", "CREATE TABLE loaded (t int)") as p:
+        p.shard("loaded")
+        p.run("TRUNCATE loaded; COPY loaded FROM PROGRAM 'seq 9' (FREEZE)",
+              "SELECT sum(t) FROM loaded")
+
+
+@test
 def errors_name_the_table_and_its_constraints(c):
     with schema(c, "failing", SHOP + """;
             CREATE FUNCTION caught(sql text, OUT c text, OUT t text) LANGUAGE plpgsql AS $$ BEGIN

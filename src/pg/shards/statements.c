@@ -1,6 +1,6 @@
 /*
  * statements.c: the forms of SQL that PostgreSQL treats differently on a partitioned table, and
- * that must keep working after a table is sharded: ONLY, COPY TO, system columns in RETURNING,
+ * that must keep working after a table is sharded: ONLY, COPY, system columns in RETURNING,
  * and dropping a schema or owner that the table has left.
  */
 #include "as_table.h"
@@ -24,6 +24,7 @@
 #include "catalog/pg_partitioned_table.h"
 #include "catalog/pg_seclabel.h"
 #include "commands/copy.h"
+#include "commands/defrem.h"
 #include "commands/extension.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
@@ -183,7 +184,7 @@ void shard_statements_executor_start(QueryDesc *query, const ExecutorCall *call)
 		adapt_modification(lfirst(cell));
 }
 
-/* ---- COPY TO ---- */
+/* ---- COPY ---- */
 
 static Node *select_copied_columns(const CopyStmt *copy)
 {
@@ -206,6 +207,25 @@ static Node *select_copied_columns(const CopyStmt *copy)
 	select->fromClause = list_make1(shard_commands_name(RelationGetRelid(rel)));
 	table_close(rel, NoLock);
 	return (Node *) select;
+}
+
+/* PostgreSQL refuses FREEZE for a partitioned table. It only saves a later vacuum some work. */
+static void ignore_freeze(UtilityCall *call)
+{
+	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
+	ListCell *cell;
+
+	foreach (cell, copy->options)
+		if (strcmp(lfirst_node(DefElem, cell)->defname, "freeze") == 0 &&
+			defGetBoolean(lfirst(cell)) &&
+			shard_tree_is_sharded(RangeVarGetRelid(copy->relation, NoLock, true)))
+		{
+			call->pstmt = copyObject(call->pstmt);
+			copy = (CopyStmt *) call->pstmt->utilityStmt;
+			list_nth_node(DefElem, copy->options, foreach_current_index(cell))->arg =
+				(Node *) makeBoolean(false);
+			return;
+		}
 }
 
 /* ---- ONLY in commands ---- */
@@ -394,6 +414,7 @@ void shard_statements_utility(UtilityCall *call)
 	{
 		shard_constraints_require_complete(RangeVarGetRelid(copy->relation, NoLock, true));
 		shard_triggers_keep_copy_order(call);
+		ignore_freeze(call);
 	}
 	if (IsA(stmt, LockStmt))
 	{
