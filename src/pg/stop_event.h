@@ -17,6 +17,7 @@
  *             remote-speculative a branch has a row of INSERT ... ON CONFLICT, which is checked and not confirmed
  *             remote-replied     one of several requests to branches is answered, and that branch's next one is not sent
  *             branches-released  the bases of remote groups are known, and the branches roll back
+ *             gathered-drop      a schema change that commits is about to drop the remote rows that it has gathered
  *             before-ask         the chunks are in the log, the other nodes have not been asked about them
  *             before-propose     the write set is encoded, nothing is in the log
  *             proposed           the raft worker has the request; the verdict is open

@@ -271,6 +271,18 @@ def undistributed_rows_return_to_a_remote_group(c):
     replicas.check_stored(c)
 
 
+@test
+def a_session_that_ends_while_it_drops_gathered_rows_frees_its_locks(c):
+    make(c, "CREATE TABLE ended AS SELECT 1 AS a", "SELECT nodedb.place_table('ended', 3)")
+    for before in "SELECT", "CREATE TEMP TABLE own ()":
+        with Session(c, 1, before, "SET nodedb.stop_at = 'gathered-drop'") as session:
+            session.start("ALTER TABLE ended ADD b float DEFAULT random()")
+            c.execute(1, "SELECT pg_terminate_backend($1)", stopped(c, 1, "gathered-drop"))
+            equal(session.end(), "57P01")
+        c.execute(2, "SET LOCAL lock_timeout = '5s'; ALTER TABLE ended ADD b int;"
+                  "ALTER TABLE ended DROP b")
+
+
 def build_on_all_nodes(c, command):
     """Return the sorted outcomes. A session that succeeds must find a valid index."""
     def build(node):

@@ -34,6 +34,7 @@
 #include "scale/remote/statistics.h"
 #include "session/read.h"
 #include "shard_tree.h"
+#include "stop_event.h"
 #include "transaction_end.h"
 #include "util/hash_table.h"
 #include "util/process_mode.h"
@@ -387,6 +388,7 @@ static void drop_gathered_rows(void)
 	was_applying = apply_mode_begin();
 	PG_TRY();
 	{
+		STOP_EVENT("gathered-drop");
 		empty_remote_tables(gathered_tables());
 	}
 	PG_FINALLY();
