@@ -181,13 +181,16 @@ def nothing_needs_the_library_after_leaving(_):
             session.execute("CREATE TABLE t (id serial); INSERT INTO t DEFAULT VALUES")
         with c.connect(1) as session:
             session.execute("SET nodedb.replicate_ddl = off")
-            session.execute("CREATE DATABASE copy TEMPLATE original")
-        make(c, "CREATE TYPE region AS ENUM ('eu'); CREATE TABLE t (r region)",
-             "SELECT nodedb.create_distributed_table('t', 'r', 2)")
+            session.execute("CREATE DATABASE copy TEMPLATE original ALLOW_CONNECTIONS false")
+            c.execute(1, "CREATE TYPE region AS ENUM ('eu'); CREATE TABLE e (r region);"
+                      "SELECT nodedb.create_distributed_table('e', 'r', 2)", database="original")
+            session.execute("CREATE DATABASE sharded TEMPLATE original")
         assert "hash" in fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()").detail
-        c.execute(1, "SELECT nodedb.undistribute_table('t')")
+        c.execute(1, "SELECT nodedb.undistribute_table('e')", database="original")
+        assert "Dump" in fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()").hint
+        c.execute(1, "DROP DATABASE sharded")
         c.execute(1, "SELECT nodedb.leave_cluster()")
-        c.execute(1, "DROP EXTENSION nodedb")
+        c.execute(1, "DROP EXTENSION nodedb; ALTER DATABASE copy ALLOW_CONNECTIONS true")
         with c.connect(1, database="copy") as session:
             equal(session.execute("SELECT FROM pg_extension WHERE extname = 'nodedb'"), [])
             session.execute("INSERT INTO t DEFAULT VALUES")

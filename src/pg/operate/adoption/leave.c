@@ -419,7 +419,23 @@ static void clean_database(void *arg)
 	ForceSyncCommit();
 }
 
-/* Shards cannot be merged here. If they need that, all tables stay, and so does the extension. */
+/* Shards cannot be merged in the node-local copy of a replicated database. */
+static void refuse_unsupported_local_shards(void *arg)
+{
+	Obstacle obstacle;
+
+	if (OidIsValid(nodedb_am_oid()) && find_obstacle(find_global_key(), &obstacle))
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot leave the cluster while node-local database \"%s\" has the sharded "
+						"table %s",
+						get_database_name(MyDatabaseId), relation_qualified_name(obstacle.table)),
+				 errdetail("%s", obstacle.detail),
+				 errhint("Dump and drop that database, or use force => true to leave it unusable "
+						 "without the library.")));
+}
+
+/* After `force`, such a database keeps its tables as they are, and so the extension. */
 static void convert_local_database(void *arg)
 {
 	Obstacle obstacle;
@@ -507,7 +523,8 @@ static List *list_local_databases(void)
 		Form_pg_database form = (Form_pg_database) GETSTRUCT(row);
 
 		/* A lower limit marks a database whose drop was interrupted. */
-		if (form->datallowconn && form->datconnlimit >= -1 && !databases_is_replicated(form->oid))
+		if (form->oid != Template0DbOid && form->datconnlimit >= -1 &&
+			!databases_is_replicated(form->oid))
 			databases = lappend_oid(databases, form->oid);
 	}
 	catalog_scan_end(scan);
@@ -536,6 +553,7 @@ static void clean_databases(void)
 Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 {
 	int invalidated = 0;
+	ListCell *cell;
 
 	witness_refuse();
 	damage_refuse_if_discarded();
@@ -549,6 +567,8 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 		databases_run_in_each(refuse_incomplete_indexes, NULL, 0);
 	if (is_last_member() && adoption_phase() != ADOPTION_LEAVING)
 		databases_run_in_each(refuse_unsupported_shards, NULL, 0);
+	foreach (cell, PG_GETARG_BOOL(0) ? NIL : list_local_databases())
+		databases_run(lfirst_oid(cell), refuse_unsupported_local_shards, NULL, 0);
 	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
 		ereport(WARNING, (errmsg("commits will now wait for this server's synchronous standbys"),
 						  errhint("If it has none, reset synchronous_standby_names.")));
