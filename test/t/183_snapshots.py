@@ -274,4 +274,15 @@ def a_silent_node_fails_only_the_readers_of_its_group(c):
         fails("40001", late.execute, "SELECT count(*) FROM account_3")
 
 
+@test
+def a_raft_worker_that_holds_snapshots_survives_pg_terminate_backend(c):
+    begin_snapshot(c).close()
+    with c.connect(2) as session:
+        session.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                        " WHERE pid <> pg_backend_pid()")
+        poll("the refusal", lambda: "to terminate the raft worker" in c.log(2))
+        c.wait_ready()
+        session.execute("UPDATE counter SET n = n + 1")
+
+
 main()

@@ -20,6 +20,7 @@
 #include "lock_host.h"
 #include "state/commit/request_batch.h"
 #include "state/commit/sequence_holder.h"
+#include "shutdown_signal.h"
 #include "snapshot_host.h"
 #include "changes.h"
 #include "chunks.h"
@@ -778,6 +779,7 @@ loop(MemoryContext message_context)
 		bool		is_urgent;
 		int			n;
 
+		shutdown_signal_check();
 		if (rw.ring_full || awaited || more)
 			timeout = Min(timeout, 1);
 		timeout = until(tell_commit, now, until(feed_spares, now, timeout));
@@ -1033,6 +1035,7 @@ nodedb_raft_worker_main(Oid database, MemoryContext context)
 	nodedb_shared->raft_pid = MyProcPid;
 	nodedb_shared->raft_latch = MyLatch;
 	before_shmem_exit(at_exit, (Datum) 0);
+	shutdown_signal_install();
 	activity_begin();
 	malloc_keep_memory(false);
 
