@@ -215,6 +215,21 @@ def a_canceled_call_leaves_the_moves_running(c):
     equal(replicas.holders(c, 2), [2, 3, 4])
 
 
+@test
+def a_call_that_waits_for_a_move_does_not_block_a_concurrent_reindex(c):
+    arrange(c)
+    with c.connect(1) as reader, c.connect(1) as admin, c.connect(1) as builder:
+        reader.execute("BEGIN; SELECT count(*) FROM two")
+        admin.send("SELECT nodedb.move_replica(2, 1, 4)")
+        poll("the move", lambda: "waiting for transactions" in (c.value(
+            3, "SELECT progress FROM nodedb.replicas WHERE (group_id, node_id) = (2, 1)") or ""))
+        c.execute(1, "CREATE TABLE indexed (id int PRIMARY KEY)")
+        builder.execute("SET lock_timeout = '20s'")
+        builder.execute("REINDEX TABLE CONCURRENTLY indexed")
+        reader.execute("COMMIT")
+        admin.result()
+
+
 @long_test
 def removing_a_node_restores_the_factor(c):
     arrange(c)

@@ -26,6 +26,7 @@
 #include "state/worker/background.h"
 #include "state/replica/whole_node.h"
 #include "state/member/zone.h"
+#include "util/unused_snapshot.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -167,7 +168,10 @@ void replica_moves_await(NdNodeId removed)
 
 	PG_TRY();
 	{
+		/* A move waits for REINDEX CONCURRENTLY, so that must not wait for the caller. */
+		unused_snapshot_declare(true);
 		poll_moves(removed);
+		unused_snapshot_declare(false);
 	}
 	PG_CATCH();
 	{

@@ -32,6 +32,7 @@
 #include "state/worker/database_builders.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
+#include "util/unused_snapshot.h"
 
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -218,10 +219,7 @@ static void catch_up(void)
 static void begin_long_transaction(void)
 {
 	StartTransactionCommand();
-	LWLockAcquire(ProcArrayLock, LW_EXCLUSIVE);
-	MyProc->statusFlags |= PROC_IN_SAFE_IC;
-	ProcGlobal->statusFlags[MyProc->pgxactoff] = MyProc->statusFlags;
-	LWLockRelease(ProcArrayLock);
+	unused_snapshot_declare(true);
 	PushActiveSnapshot(GetTransactionSnapshot());
 }
 
