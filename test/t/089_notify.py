@@ -118,6 +118,9 @@ def without_the_notifier_nobody_listens_in_vain(c):
     with c.connect(2) as listener:
         listener.execute("LISTEN news")
         pid = local(c, 2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'nodedb notifier'")
+        os.kill(int(pid), signal.SIGINT)
+        c.execute(1, "NOTIFY news, 'after a cancel'")
+        equal(heard(listener, 1), ["after a cancel"])
         os.kill(int(pid), signal.SIGTERM)
 
         def is_ended():

@@ -449,6 +449,20 @@ def what_is_open_during_the_copy(c):
 
 # ---- what ends in the middle ----
 
+@test
+def a_cancel_after_its_commit_does_not_stop_the_builder(c):
+	make(c, "CREATE TABLE late AS SELECT generate_series(1, 100) AS id")
+	builder = "FROM pg_stat_activity WHERE backend_type = 'nodedb shard builder' AND wait_event = 'transactionid'"
+	with Session(c, 1, "SET nodedb.stop_at = 'shards-taken'") as session:
+		session.start("SELECT nodedb.create_distributed_table('late', 'id', 2)")
+		stopped(c, 1, "shards-taken", session.pid)
+		poll("the builder", lambda: local(c, 1, "SELECT bool_or(pg_cancel_backend(pid)) " + builder) == "t", SECONDS)
+		release(c, 1, "shards-taken")
+		equal(session.end(), "ok")
+	equal(c.value(2, "SELECT count(*) FROM late"), "100")
+	nothing_is_left(c)
+
+
 def in_the_middle(c, node, sql, stops, settings=()):
 	"""A session of this node, whose command stands where the builders of these nodes have copied the rows."""
 	for i in stops:

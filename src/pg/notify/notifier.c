@@ -67,6 +67,8 @@ void nodedb_notifier_main(Oid database, MemoryContext context)
 {
 	/* The notifier's transactions must not be replicated. */
 	apply_active = true;
+	/* Its exit ends the listeners' sessions, which a cancel must not do. */
+	pqsignal(SIGINT, SIG_IGN);
 	if (database != DATABASE_ID_HOME)
 		database_worker_attach(WORKER_NOTIFIER, database);
 	MemoryContextSwitchTo(context);

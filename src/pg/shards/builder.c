@@ -239,6 +239,8 @@ hand_over(ShardsCopy *c)
 	STOP_EVENT("shards-locked");
 	(void) ddl_shards_copy_pass(c);
 	ddl_shards_copy_end(c);
+	/* After a cancel the builder would drop the tables that the switch is about to take. */
+	HOLD_CANCEL_INTERRUPTS();
 	CommitTransactionCommand();
 	committed = XactLastCommitEnd;
 	ddl_shards_set_phase(SHARDS_DONE);
@@ -246,6 +248,8 @@ hand_over(ShardsCopy *c)
 	StartTransactionCommand();
 	XactLockTableWait(xid, NULL, NULL, XLTW_None);
 	CommitTransactionCommand();
+	QueryCancelPending = false;
+	RESUME_CANCEL_INTERRUPTS();
 }
 
 /* ---- building ---- */
