@@ -53,45 +53,6 @@ def a_change_of_a_type_gives_way_to_a_writer_of_two_tables(c):
 
 
 @test
-def no_change_of_a_tables_row_type_voids_row_locks(c):
-    make(c, "CREATE ROLE leaver; CREATE TYPE gone AS ENUM (); ALTER TYPE gone OWNER TO leaver;"
-         "CREATE TABLE base (a int, b int, g gone); CREATE VIEW base_view AS SELECT 1 AS a;"
-         "CREATE TABLE history (old base, s base_view);"
-         "INSERT INTO history VALUES ('(1,2,)', '(1)');"
-         "CREATE TABLE keyed (id int PRIMARY KEY, old base); INSERT INTO keyed VALUES (1)")
-    commands = ("ALTER TABLE base ADD c int", "ALTER TABLE base DROP b",
-                "DROP OWNED BY leaver CASCADE",
-                "CREATE OR REPLACE VIEW base_view AS SELECT 1 AS a, 2 AS b")
-    with c.connect(2) as worker, c.connect(1) as migration:
-        worker.execute("BEGIN; TABLE history FOR UPDATE")
-        migration.execute("SET lock_timeout = 2000")
-        for command in commands:
-            fails("55P03", migration.execute, command)
-        equal(c.execute(3, "TABLE history FOR UPDATE SKIP LOCKED"), [])
-        worker.execute("COMMIT; BEGIN; TABLE keyed FOR UPDATE")
-        for command in commands:
-            migration.execute(command)
-        equal(c.execute(3, "TABLE keyed FOR UPDATE SKIP LOCKED"), [])
-
-
-@test
-def a_new_column_waits_for_the_writers_of_a_table_of_its_rows(c):
-    make(c, "CREATE TABLE root (a int); CREATE TABLE audited () INHERITS (root);"
-         "CREATE TABLE audit (old audited)")
-    copy = "INSERT INTO audit VALUES (json_populate_record(NULL::audited, '{}'))"
-    cases = ((copy, "audit", "TABLE audited"), ("INSERT INTO audited VALUES (1)", "audited", copy))
-    for number, (first, table, second) in enumerate(cases):
-        with c.connect(2) as writer, c.connect(1) as migration:
-            writer.execute("BEGIN;" + first)
-            migration.send(f"ALTER TABLE root ADD c{number} int")
-            poll("its wait", lambda: local(c, 2, "SELECT (SELECT 1 FROM pg_locks WHERE NOT granted"
-                                           f" AND relation = '{table}'::regclass)"))
-            writer.execute(second + "; COMMIT")
-            migration.result()
-    equal(c.value(3, "SELECT count(*) FROM audit"), "2")
-
-
-@test
 def only_an_index_that_changes_their_keys_excludes_row_locks(c):
     make(c, "CREATE TABLE parent (code int NOT NULL UNIQUE, name text);"
          "INSERT INTO parent VALUES (1);"

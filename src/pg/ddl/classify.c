@@ -21,7 +21,6 @@
 #include "foreign_data.h"
 #include "index_maintenance.h"
 #include "dependents.h"
-#include "row_type_keys.h"
 #include "ddl/role/roles.h"
 #include "renames.h"
 #include "unlogged.h"
@@ -241,16 +240,6 @@ add_tables_with(DdlCommand *c, Oid type)
 
 	foreach(lc, ddl_tables_with_type(type, is_transitive))
 		add_after_ancestors(c, lfirst_oid(lc));
-}
-
-/* The command can add or drop columns of the relations that it has found. */
-static void
-add_rekeyed(DdlCommand *c)
-{
-	ListCell   *lc;
-
-	foreach(lc, c->scope == DDL_CLUSTER ? c->relations : NIL)
-		c->rekeyed = list_concat_unique_oid(c->rekeyed, row_type_keys_users(lfirst_oid(lc)));
 }
 
 static void
@@ -481,7 +470,6 @@ classify_view(DdlCommand *c)
 	{
 		add_relation(c, existing);
 		by_found(c);
-		add_rekeyed(c);
 		return;
 	}
 	if (!c->fresh)
@@ -590,7 +578,6 @@ classify_alter_table(DdlCommand *c)
 	AlterTableStmt *stmt = castNode(AlterTableStmt, c->stmt);
 	Oid			relid;
 	bool		only_place = true;
-	bool		changes_fields = false;
 	AlterTableCmd *first = stmt->cmds != NIL ? linitial_node(AlterTableCmd, stmt->cmds) : NULL;
 	bool		is_parent = first != NULL && (first->subtype == AT_AttachPartition || first->subtype == AT_DetachPartition);
 	ListCell   *lc;
@@ -606,7 +593,6 @@ classify_alter_table(DdlCommand *c)
 		only_place &= cmd->subtype == AT_SetTableSpace;
 		if (c->scope == DDL_CLUSTER)
 			c->dependents = list_concat(c->dependents, ddl_dependents_of_subcommand(relid, cmd));
-		changes_fields |= cmd->subtype == AT_AddColumn || cmd->subtype == AT_DropColumn;
 		if (cmd->def == NULL)
 			continue;
 		if (cmd->subtype == AT_AddConstraint || cmd->subtype == AT_AddColumn)
@@ -632,8 +618,6 @@ classify_alter_table(DdlCommand *c)
 		if (c->scope == DDL_CLUSTER)
 			c->relations = lappend_oid(list_delete_oid(c->relations, relid), relid);
 	}
-	else if (changes_fields)
-		add_rekeyed(c);
 	ddl_refuse_alter_table(c, stmt, relid);
 	/* Where the file lies is a matter of the node. */
 	if (only_place && c->scope == DDL_CLUSTER)
@@ -1245,7 +1229,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = c->rekeyed = NIL;
+	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)

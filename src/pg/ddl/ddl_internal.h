@@ -30,7 +30,6 @@ typedef struct DdlCommand
 	List	   *as_named;		/* the same in the order in which the command locks them; may repeat one */
 	List	   *named;			/* ObjectAddress *: existing objects that it names */
 	List	   *checked;		/* those among them on which PostgreSQL requires a privilege */
-	List	   *rekeyed;		/* other tables, whose row locks have keys that it changes (row_type_keys.h) */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
 	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
 	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */

@@ -1,14 +1,12 @@
 /*
- * row_type_keys.c: protects the keys that contain a changed row type (row_type_keys.h).
+ * row_type_keys.c: refuses a change of a row type that would invalidate a key (row_type_keys.h).
  *
- * Invariant: the command holds the schema lock by now, so this waits for a table only if the keys of
- * its row locks change. The common commands have locked such a table in advance (classify.c).
+ * Invariant: this reads only catalogs, so it waits for no table while it holds the schema lock.
  */
 #include "row_type_keys.h"
 
 #include "ddl.h"
 #include "dependents.h"
-#include "table_locks.h"
 
 #include "capture/writeset_internal.h"
 #include "scope.h"
@@ -76,48 +74,6 @@ pg_noreturn static void refuse_change(const FieldChange *change, const char *key
 			 errhint("%s", hint)));
 }
 
-static bool index_has_type(const FieldChange *change, SysScanDesc scan, HeapTuple row)
-{
-	Form_pg_index index = (Form_pg_index) GETSTRUCT(row);
-
-	return key_has_type(change, index->indrelid, index->indkey.values, index->indnkeyatts,
-						read_expressions(scan, row, Anum_pg_index_indexprs));
-}
-
-/* Without a key, row locks use the whole row. */
-static bool lock_keys_have_type(const FieldChange *change, Oid table)
-{
-	SysScanDesc scan =
-		catalog_scan_by_oid(IndexRelationId, IndexIndrelidIndexId, Anum_pg_index_indrelid, table);
-	bool has_key = false;
-	bool is_in_key = false;
-	HeapTuple row;
-
-	while (HeapTupleIsValid(row = systable_getnext(scan)))
-	{
-		has_key = has_key || ddl_index_names_all_rows(row);
-		is_in_key = is_in_key || (((Form_pg_index) GETSTRUCT(row))->indisunique &&
-								  index_has_type(change, scan, row));
-	}
-	catalog_scan_end(scan);
-	return is_in_key || !has_key;
-}
-
-List *row_type_keys_users(Oid relid)
-{
-	FieldChange change = {0};
-	List *tables = NIL;
-	ListCell *cell;
-
-	if (OidIsValid(get_rel_type_id(relid)))
-		change.users = ddl_type_users(get_rel_type_id(relid), true);
-	foreach (cell, change.users.tables)
-		if (lfirst_oid(cell) != relid && nodedb_relid_is_distributed(lfirst_oid(cell)) &&
-			lock_keys_have_type(&change, lfirst_oid(cell)))
-			tables = lappend_oid(tables, lfirst_oid(cell));
-	return tables;
-}
-
 static void check_indexes(const FieldChange *change, Oid table)
 {
 	SysScanDesc scan =
@@ -129,8 +85,10 @@ static void check_indexes(const FieldChange *change, Oid table)
 		Form_pg_index index = (Form_pg_index) GETSTRUCT(row);
 		FormData_pg_class class;
 
-		if (index_has_type(change, scan, row) && nodedb_pg_class(index->indexrelid, &class) &&
-			!class.relispartition && (class.relam == HASH_AM_OID || !keeps_order(change)))
+		if (key_has_type(change, table, index->indkey.values, index->indnkeyatts,
+						 read_expressions(scan, row, Anum_pg_index_indexprs)) &&
+			nodedb_pg_class(index->indexrelid, &class) && !class.relispartition &&
+			(class.relam == HASH_AM_OID || !keeps_order(change)))
 			refuse_change(
 				change, "index", index->indexrelid,
 				"Drop the index or its constraint, and create it again after the change.");
@@ -175,8 +133,6 @@ static void check_field(const ObjectAddress *field, bool is_added)
 			check_partition_key(&change, lfirst_oid(cell));
 			check_indexes(&change, lfirst_oid(cell));
 		}
-	foreach (cell, change.users.tables != NIL ? row_type_keys_users(field->objectId) : NIL)
-		ddl_lock_changed_keys(lfirst_oid(cell));
 }
 
 void row_type_keys_check(const DdlCommand *command)

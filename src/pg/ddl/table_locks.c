@@ -104,7 +104,8 @@ static LOCKMODE rename_mode(const RenameStmt *stmt, Oid relid)
 	return get_rel_relkind(relid) == RELKIND_MATVIEW ? AccessShareLock : ExclusiveLock;
 }
 
-bool ddl_index_names_all_rows(HeapTuple row)
+/* Whether the index gives every row a key for its locks. */
+static bool names_all_rows(HeapTuple row)
 {
 	Form_pg_index form = (Form_pg_index) GETSTRUCT(row);
 	bool is_null;
@@ -165,7 +166,7 @@ static bool changes_row_keys(const IndexStmt *stmt, Oid relid)
 		const char *own_name = get_rel_name(form->indexrelid);
 		bool comes_first = form->indisprimary || (own_name != NULL && strcmp(own_name, name) < 0);
 
-		changes = !comes_first || !ddl_index_names_all_rows(row);
+		changes = !comes_first || !names_all_rows(row);
 	}
 	catalog_scan_end(scan);
 	return changes;
@@ -352,16 +353,16 @@ static void lock_all_or_none(Locking *locking)
 	PG_END_TRY();
 }
 
-typedef struct Attempt
+typedef struct AttachAttempt
 {
 	Locking *locking;
 	List *awaited;
 	List *tried;
 	bool is_trying;
 	bool any;
-} Attempt;
+} AttachAttempt;
 
-static void lock_each(Attempt *attempt, List *relids, TableLockWait wait)
+static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
 {
 	const DdlCommand *c = attempt->locking->command;
 	ListCell *cell;
@@ -371,13 +372,11 @@ static void lock_each(Attempt *attempt, List *relids, TableLockWait wait)
 		if (list_member_oid(c->relations, lfirst_oid(cell)))
 			attempt->any |= acquire(attempt->locking, lfirst_oid(cell),
 									ddl_relation_lock_mode(c, lfirst_oid(cell)), wait);
-		else if (list_member_oid(c->rekeyed, lfirst_oid(cell)))
-			attempt->any |= acquire(attempt->locking, lfirst_oid(cell), ExclusiveLock, wait);
 }
 
 static void await_and_try(void *arg)
 {
-	Attempt *attempt = arg;
+	AttachAttempt *attempt = arg;
 
 	lock_each(attempt, attempt->awaited, TABLE_LOCK_QUEUE);
 	lock_each(attempt, attempt->tried, TABLE_LOCK_NOWAIT);
@@ -385,23 +384,7 @@ static void await_and_try(void *arg)
 
 static bool tried_table_is_busy(void *arg, const ErrorData *error)
 {
-	return ((Attempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
-}
-
-/* Lock two sets of tables, and never wait for one while holding the other. False: both were busy. */
-static bool lock_in_either_order(Locking *locking, List *awaited, List *tried)
-{
-	for (int i = 0; i < 2; i++)
-	{
-		Attempt attempt = {locking, i == 0 ? awaited : tried, i == 0 ? tried : awaited};
-
-		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
-		{
-			locking->any |= attempt.any;
-			return true;
-		}
-	}
-	return false;
+	return ((AttachAttempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
 }
 
 /*
@@ -409,24 +392,28 @@ static bool lock_in_either_order(Locking *locking, List *awaited, List *tried)
  * transaction can go from either role to the other, so the command must not wait for one kind while
  * it blocks the other. If both are present, it excludes them with one lock on the parent.
  */
-static void lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
+static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
 {
 	const DdlCommand *c = locking->command;
-	List *defaults;
-	List *others;
+	AttachAttempt attempt = {locking};
 	Oid parent;
 	Oid partition;
 
 	if (linitial_node(AlterTableCmd, stmt->cmds)->subtype != AT_AttachPartition)
-		return;
+		return false;
 	parent = RangeVarGetRelid(stmt->relation, NoLock, true);
 	partition = get_default_partition_oid(parent);
 	if (!list_member_oid(c->relations, parent) || !list_member_oid(c->relations, partition))
-		return;
-	defaults = find_all_inheritors(partition, NoLock, NULL);
-	others = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), defaults);
-	if (!lock_in_either_order(locking, others, defaults))
-		locking->any |= table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
+		return false;
+	attempt.tried = find_all_inheritors(partition, NoLock, NULL);
+	attempt.awaited = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), attempt.tried);
+	for (int i = 0; i < 2; i++)
+	{
+		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
+			return attempt.any;
+		attempt = (AttachAttempt){locking, .awaited = attempt.tried, .tried = attempt.awaited};
+	}
+	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 }
 
 static void lock_for_command(void *arg)
@@ -434,16 +421,8 @@ static void lock_for_command(void *arg)
 	Locking *locking = arg;
 	const DdlCommand *c = locking->command;
 
-	locking->any = false;
-	if (IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE)
-		lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
-	/*
-	 * A trigger that copies rows locks their table first. But a direct writer of the copies needs
-	 * that table afterwards, when the applier reads its row type. If both kinds are present,
-	 * ddl_lock_changed_keys() waits instead, and the command may fail with 40001.
-	 */
-	if (c->rekeyed != NIL)
-		(void) lock_in_either_order(locking, c->as_named, c->rekeyed);
+	locking->any = IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE &&
+				   lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
 	lock_in_order(locking);
 }
 
@@ -495,13 +474,6 @@ void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid)
 		return;
 	if (table_locks_acquire(relid, AccessExclusiveLock, wait_of(c)))
 		writeset_relation_lock(relid, AccessExclusiveLock);
-}
-
-void ddl_lock_changed_keys(Oid relid)
-{
-	if (table_locks_acquire(relid, ExclusiveLock,
-							cluster_runs_0_7() ? TABLE_LOCK_YIELD : TABLE_LOCK_QUEUE))
-		writeset_relation_lock(relid, ExclusiveLock);
 }
 
 void ddl_lock_as_taken(const DdlCommand *c)

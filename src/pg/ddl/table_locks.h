@@ -16,10 +16,6 @@ extern bool ddl_lock_relations(const DdlCommand *c);
 extern void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid);
 /* After it has run: PostgreSQL may have taken stronger locks than expected. */
 extern void ddl_lock_as_taken(const DdlCommand *c);
-/* After it has run: it has changed the keys of this table's row locks, so it waits for those. */
-extern void ddl_lock_changed_keys(Oid relid);
-/* Whether the index, given by its row of pg_index, gives every row a key for its locks. */
-extern bool ddl_index_names_all_rows(HeapTuple row);
 
 /* Before and after LOCK TABLE runs on this node. The second also locks remote tables in branches. */
 extern void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel);
