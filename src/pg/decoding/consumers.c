@@ -110,7 +110,7 @@ static Consumer find_consumer(const char *name, uint64 made, bool consumes)
 
 	for (int i = 0; i < max_replication_slots; i++)
 	{
-		/* These can end at any time, and settle first. So the record is read after them. */
+		/* The holder and the owner confirm before they leave, so the record is read last. */
 		int holder = holder_of(&ReplicationSlotCtl->replication_slots[i]);
 		const PGPROC *owner = consumes ? read_record(i).owner : NULL;
 		bool is_storing = owner != NULL && owner != MyProc && can_undo_confirmation(owner);
@@ -204,7 +204,7 @@ void consumers_confirm_in_sql(Confirmation confirmation, bool is_tentative)
 	pending = lappend(pending, memcpy(palloc(sizeof(own)), &own, sizeof(own)));
 	MemoryContextSwitchTo(caller);
 	SpinLockAcquire(&shared->lock);
-	/* This call has continued after that confirmation, so an abort must not go back before it. */
+	/* This call has passed another session's tentative confirmation, which now becomes final. */
 	if (mine->owner != MyProc)
 		raise_confirmation(&mine->confirmed, (Confirmation){mine->tentative, mine->tentative});
 	mine->tentative = confirmation.entry;

@@ -4,7 +4,8 @@
  * Its exit restarts the server, and administrators terminate all rows of pg_stat_activity to get rid
  * of clients. PostgreSQL's own essential processes cannot be ended in that way either.
  *
- * Invariant: SIGTERM from the postmaster still ends the worker. So does one from a shell.
+ * Invariant: SIGTERM from the postmaster still ends the worker. So does one from another OS user,
+ * or from a process outside the server that is still running.
  */
 #ifndef NODEDB_SHUTDOWN_SIGNAL_H
 #define NODEDB_SHUTDOWN_SIGNAL_H

@@ -532,7 +532,7 @@ static List *list_local_databases(void)
 }
 
 /*
- * A node-local database can be the copy of a replicated template, even one from this departure. The
+ * A node-local database can be the copy of a replicated template, made even while leaving. The
  * home database comes last, because its step removes the marks of all databases.
  */
 static void clean_databases(void)
