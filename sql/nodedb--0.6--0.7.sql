@@ -119,7 +119,9 @@ COMMENT ON TABLE subscription_streams IS 'The progress of the cluster''s subscri
 CREATE TABLE cron_servers (host text COLLATE "C", port int, last_run timestamptz,
 						   PRIMARY KEY (host, port)) USING nodedb;
 COMMENT ON TABLE cron_servers IS 'The addresses at which pg_cron reaches the nodes (internal).';
-REVOKE ALL ON subscriptions, subscription_streams, cron_servers FROM PUBLIC;
+CREATE TABLE replication_origins (name text COLLATE "C" PRIMARY KEY, lsn pg_lsn NOT NULL) USING nodedb;
+COMMENT ON TABLE replication_origins IS 'The progress of the cluster''s replication origins (internal).';
+REVOKE ALL ON subscriptions, subscription_streams, cron_servers, replication_origins FROM PUBLIC;
 CREATE FUNCTION share_subscription(name name) RETURNS void
 	AS 'MODULE_PATHNAME', 'nodedb_share_subscription' LANGUAGE C VOLATILE STRICT;
 COMMENT ON FUNCTION share_subscription IS

@@ -330,6 +330,7 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 
 /* Which tables a command includes without naming them. */
 #define PG_REINDEX_DATABASE_INCLUDES_CATALOGS (PG_VERSION_NUM < 160000)
+#define PG_RESERVES_ORIGIN_KEYWORDS (PG_VERSION_NUM >= 160000)
 #define PG_VACUUM_INCLUDES_CHILDREN (PG_VERSION_NUM >= 180000)
 
 /* Whether ALTER SYSTEM accepts a custom setting that the server does not know. */

@@ -59,6 +59,9 @@ typedef enum ForwardMode
 /* In the data directory, when nodedb.directory is another disk: this server is a node, whatever that disk says. */
 #define NODEDB_MEMBER_DIR "nodedb.member"
 
+/* Replication origins with this ID or a higher one belong to the cluster (jobs/origins.c). */
+#define FIRST_CLUSTER_ORIGIN 32768
+
 extern char *nodedb_listen;				/* host:port of the node port */
 extern char *nodedb_addresses;			/* where other nodes may be, too */
 extern char *nodedb_database;			/* the one replicated database */

@@ -58,6 +58,7 @@ static void at_xact(XactEvent event, void *arg)
 	settings_at_xact(event);	/* has changed settings written to the files */
 
 	/* Capturing rows runs the code of types and indexes, which may choose stand-in OIDs. */
+	origins_at_xact(event);			   /* records the progress of the session's origin */
 	direct_heap_at_xact(event);		   /* captures changes that bypassed the access method */
 	claims_at_xact(event);			   /* has the new values of global keys certified */
 	value_tokens_check_at_xact(event); /* refuses stand-in OIDs that have become ambiguous */

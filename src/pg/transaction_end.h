@@ -38,6 +38,7 @@ extern void truncate_at_xact(XactEvent event);
 extern void moves_at_xact(XactEvent event);
 extern void notify_at_xact(XactEvent event);
 extern void ordered_at_xact(XactEvent event);
+extern void origins_at_xact(XactEvent event);
 extern void parallel_applier_at_xact(XactEvent event);
 extern void read_at_xact(XactEvent event);
 extern void read_view_at_xact(XactEvent event);

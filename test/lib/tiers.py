@@ -44,7 +44,7 @@ FAILURES = {
     "repair": "cluster 049_repair.py",
     "backups": "cluster 048_backup.py",
     "logical replication": "cluster 105_*",
-    "work that runs once": "cluster 108_*",
+    "work that runs once": "cluster 108_subscription_failover.py",
     "parallel appliers": "cluster 172_parallel_apply.py",
     "data groups": "cluster 090_*",
     "remote shards": "cluster 190_failover.py",

@@ -39,7 +39,7 @@ MAY_USE = {
     "notify": {"session", "capture"},
     "activity": set(),
     "redirect": {"activity", "advisory", "ddl", "largeobject", "notify", "sequence", "session",
-                 "locks", "shards", "decoding", KEYS, REMOTE, SETTINGS},
+                 "locks", "shards", "decoding", "jobs", KEYS, REMOTE, SETTINGS},
     SETTINGS: set(),
     "call": {"activity", "decoding", "sequence", SETTINGS},
     COMPARE: {"sequence", "session", "capture", REMOTE},

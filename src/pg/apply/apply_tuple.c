@@ -386,6 +386,7 @@ static void store_batch(ApplyTable *table)
 		ddl_build_row_applied(table->rel);
 		settings_row_applied(table->rel);
 		cron_row_applied(table->rel);
+		origins_row_applied(table->rel, table->batch[i], false);
 		restore_point_row_applied(table->rel, table->batch[i]);
 		compare_row_applied(table->rel, table->batch[i]);
 		wal_mark_row_applied(table->rel);
@@ -887,6 +888,8 @@ void apply_delete(ApplyTable *table, const WireValue *search, SearchForm form, b
 										InvalidSnapshot, true, &failure, moved);
 	} while (!changed_here(table, result, "delete"));
 	cron_row_applied(table->rel);
+	if (!TupIsNull(table->found))
+		origins_row_applied(table->rel, table->found, true);
 	ExecClearTuple(table->found);
 	rights_work_for(InvalidOid);
 }

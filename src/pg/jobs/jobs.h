@@ -1,5 +1,5 @@
 /*
- * jobs.h: what other modules need from the cluster's subscriptions and pg_cron jobs (README.md).
+ * jobs.h: what other modules need from the cluster's subscriptions, origins and pg_cron jobs.
  */
 #ifndef NODEDB_JOBS_H
 #define NODEDB_JOBS_H
@@ -14,6 +14,9 @@ extern void cron_row_applied(Relation rel);
 /* The applier has updated this row. */
 extern void subscription_row_applied(Relation rel, TupleTableSlot *slot);
 
+/* The applier has inserted or deleted this row. */
+extern void origins_row_applied(Relation rel, TupleTableSlot *slot, bool is_deleted);
+
 /* Give this database's node-local subscriptions to the cluster. */
 extern void subscriptions_adopt(void *unused);
 
@@ -24,5 +27,7 @@ extern void subscriptions_adopt(void *unused);
  */
 extern void subscriptions_leave(void *is_last_member);
 extern void cron_table_has_left(Oid relid, bool cluster_continues);
+/* Make the database's replication origins node-local. Call it when all tables have been converted. */
+extern void origins_leave(void *unused);
 
 #endif

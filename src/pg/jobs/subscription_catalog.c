@@ -14,11 +14,11 @@
  * 2. A change contains no OID. Its transaction keeps the tables that it names from being renamed.
  * 3. Applying a change contacts no other server, and no node-local object makes it fail.
  */
+#include "origin_catalog.h"
 #include "subscription_internal.h"
 
 #include "capture/writeset.h"
 #include "nodedb.h"
-#include "util/subtransaction.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -146,21 +146,7 @@ static RepOriginId find_or_create_origin(Oid subid, Oid relid)
 
 void subscription__set_origin(Oid subid, Oid relid, XLogRecPtr lsn)
 {
-	RepOriginId origin = find_or_create_origin(subid, relid);
-
-	LockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
-	replorigin_advance(origin, lsn, InvalidXLogRecPtr, true, true);
-	UnlockRelationOid(ReplicationOriginRelationId, RowExclusiveLock);
-}
-
-static void drop_origin(void *name)
-{
-	replorigin_drop_by_name(name, true, true);
-}
-
-static bool is_in_use(void *arg, const ErrorData *error)
-{
-	return error->sqlerrcode == ERRCODE_OBJECT_IN_USE;
+	origin_catalog_set_progress(find_or_create_origin(subid, relid), lsn);
 }
 
 /* An origin whose worker has not exited yet remains until the next call. */
@@ -179,7 +165,7 @@ void subscription__drop_unused_origins(void)
 	for (uint64 i = 0; i < SPI_processed; i++)
 		names = lappend(names, internal_text(i, 1));
 	foreach (cell, names)
-		(void) subtransaction_try(drop_origin, is_in_use, lfirst(cell));
+		origin_catalog_drop_if_unused(lfirst(cell));
 }
 
 /* ---- in the applier; $1 is the change ---- */

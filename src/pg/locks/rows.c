@@ -149,6 +149,7 @@ static bool needs_locks(Relation rel)
 		   rel->rd_createSubid == InvalidSubTransactionId &&
 		   (RelationGetNamespace(rel) != nodedb_schema_oid() ||
 			strcmp(RelationGetRelationName(rel), "large_objects") == 0 ||
+			strcmp(RelationGetRelationName(rel), "replication_origins") == 0 ||
 			strcmp(RelationGetRelationName(rel), "runner_terms") == 0 ||
 			strcmp(RelationGetRelationName(rel), "subscriptions") == 0 ||
 			strcmp(RelationGetRelationName(rel), "subscription_streams") == 0 ||

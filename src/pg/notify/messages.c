@@ -1,5 +1,5 @@
 /*
- * messages.c: replaces the functions with which a session adds information to its WAL.
+ * messages.c: replaces pg_logical_emit_message().
  *
  * Invariant: a transactional message is a record of its transaction's log entry, so every node that
  * applies the entry writes it to its own WAL once. What stays in one node's WAL causes a warning.
@@ -41,17 +41,4 @@ Datum messages_emit(PG_FUNCTION_ARGS)
 									"nodes run nodedb 0.7 or later.")));
 	}
 	return pg_logical_emit_message_bytea(fcinfo);
-}
-
-Datum messages_set_origin(PG_FUNCTION_ARGS)
-{
-	if (is_member())
-		ereport(
-			WARNING,
-			(errmsg("the replication origin applies to this node only"),
-			 errdetail("Other nodes decode this session's changes without an origin, and do not "
-					   "track its progress."),
-			 errhint(
-				 "Store the progress in a table, and decode on this node to filter by origin.")));
-	return pg_replication_origin_session_setup(fcinfo);
 }

@@ -1,5 +1,5 @@
 /*
- * messages.h: the replacements of pg_logical_emit_message() and of the choice of a replication origin.
+ * messages.h: the replacement of pg_logical_emit_message().
  */
 #ifndef NODEDB_NOTIFY_MESSAGES_H
 #define NODEDB_NOTIFY_MESSAGES_H
@@ -9,6 +9,5 @@
 #include "fmgr.h"
 
 extern Datum messages_emit(PG_FUNCTION_ARGS);
-extern Datum messages_set_origin(PG_FUNCTION_ARGS);
 
 #endif

@@ -13,6 +13,7 @@
 #include "advisory/advisory.h"
 #include "ddl/global_index.h"
 #include "hooks.h"
+#include "jobs/origins.h"
 #include "nodedb.h"
 #include "notify/capture.h"
 #include "scale/keys/handover.h"
@@ -57,7 +58,7 @@ extern Replacement blocking_pids_list, blocking_pids_include;
 /* shards/listing.c */
 extern Replacement listing_index_definition, listing_partition_tree;
 /* notify/messages.c */
-extern Replacement messages_emit, messages_set_origin;
+extern Replacement messages_emit;
 /* decoding/functions.c */
 extern Replacement slots_create_local, slots_advance, slots_get_changes, slots_get_binary_changes,
 	slots_peek_changes, slots_peek_binary_changes, current_lsn_written, current_lsn_flushed;
@@ -146,7 +147,14 @@ static const Redirection redirections[] = {
 	{F_PG_PARTITION_TREE, listing_partition_tree, SINCE_0_7},
 	{F_EMIT_TEXT_MESSAGE, messages_emit, SINCE_0_7},
 	{F_EMIT_BYTEA_MESSAGE, messages_emit, SINCE_0_7},
-	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, messages_set_origin, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_CREATE, origins_create, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_DROP, origins_drop, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_OID, origins_oid, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, origins_session_setup, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_SESSION_PROGRESS, origins_session_progress, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_ADVANCE, origins_advance, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_PROGRESS, origins_progress, SINCE_0_7},
+	{F_PG_SHOW_REPLICATION_ORIGIN_STATUS, origins_status, SINCE_0_7},
 	{F_PG_CREATE_LOGICAL_REPLICATION_SLOT, slots_create_local, SINCE_0_7},
 	{F_PG_REPLICATION_SLOT_ADVANCE, slots_advance, SINCE_0_7},
 	{F_PG_LOGICAL_SLOT_GET_CHANGES, slots_get_changes, SINCE_0_7},

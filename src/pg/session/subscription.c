@@ -212,8 +212,21 @@ static void check_local_half(void *table_name)
 
 void subscription_note_local_change(Oid relid)
 {
-	if (MyLogicalRepWorker != NULL && get_rel_namespace(relid) != nodedb_schema_oid())
-		changed_local_table = relid;
+	bool advances_cluster_origin = replorigin_session_origin >= FIRST_CLUSTER_ORIGIN &&
+								   replorigin_session_origin != DoNotReplicateId &&
+								   replorigin_session_origin_lsn != InvalidXLogRecPtr;
+
+	if ((MyLogicalRepWorker == NULL && !advances_cluster_origin) ||
+		get_rel_namespace(relid) == nodedb_schema_oid())
+		return;
+	if (advances_cluster_origin)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot change local table \"%s\" under a cluster-wide replication origin",
+						get_rel_name(relid)),
+				 errdetail("A crash could lose the changes, but keep the origin's progress."),
+				 errhint("For local tables, create an origin with nodedb.replicate_ddl = off.")));
+	changed_local_table = relid;
 }
 
 /* There is no enclosing statement that would provide a snapshot. */

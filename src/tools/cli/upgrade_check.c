@@ -44,7 +44,9 @@ static const Obstacle of_server[] = {
 	 "Drop them, and create them again after the upgrade of the last node."},
 	{"subscriptions", "SELECT subname FROM pg_subscription",
 	 "Drop them, and create them again after the upgrade of the last node."},
-	{"replication origins", "SELECT roname FROM pg_replication_origin WHERE roname !~ '^pg_'",
+	/* The cluster's origins have higher IDs, and keep their progress in a table. */
+	{"node-local replication origins",
+	 "SELECT roname FROM pg_replication_origin WHERE roname !~ '^pg_' AND roident < 32768",
 	 "Note their positions, and drop them."},
 	{"an unfinished node copy",
 	 "SELECT step FROM nodedb.copies WHERE direction = 'in' AND step <> 'failed'",

@@ -83,23 +83,15 @@ void database_install_extension(const char *version)
 /* An older version of the extension lacks some of the tables. */
 static void delete_template_rows(void *arg)
 {
-	static const char *const tables[] = {"ledger",
-										 "slots",
-										 "slot_nodes",
-										 "idempotency_keys",
-										 "page_marks",
-										 "index_builds",
-										 "shard_builds",
-										 "subscription_progress",
-										 "comparison",
-										 "compared",
-										 "differences",
-										 "repairs",
-										 "votes",
-										 "vote_answers",
-										 "runner_terms",
-										 "subscriptions",
-										 "subscription_streams"};
+	static const char *const tables[] = {"ledger",		  "slots",
+										 "slot_nodes",	  "idempotency_keys",
+										 "page_marks",	  "index_builds",
+										 "shard_builds",  "subscription_progress",
+										 "comparison",	  "compared",
+										 "differences",	  "repairs",
+										 "votes",		  "vote_answers",
+										 "runner_terms",  "replication_origins",
+										 "subscriptions", "subscription_streams"};
 
 	for (int i = 0; i < lengthof(tables); i++)
 		if (OidIsValid(get_relname_relid(tables[i], nodedb_schema_oid())))

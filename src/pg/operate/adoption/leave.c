@@ -591,6 +591,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 	databases_run_in_each(subscriptions_leave, &(bool){is_last_member()}, sizeof(bool));
 	databases_run_in_each(dump_mark_remove, NULL, 0);
 	convert_databases();
+	databases_run_in_each(origins_leave, NULL, 0);
 	STOP_EVENT("leaving-converted");
 
 	release_sessions();

@@ -11,6 +11,7 @@
  */
 #include "operate/copy/prepare.h"
 
+#include "nodedb.h"
 #include "state/member/databases.h"
 
 #include "access/transam.h"
@@ -109,8 +110,9 @@ static const char drop_subscriptions[] =
 	"AND classid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
 	"DELETE FROM pg_catalog.pg_description WHERE objoid <> ALL (kept)\n"
 	"AND classoid = 'pg_catalog.pg_subscription'::pg_catalog.regclass;\n"
-	"DELETE FROM pg_catalog.pg_replication_origin;\n"
-	"END$$" END_COMMAND;
+	"DELETE FROM pg_catalog.pg_replication_origin\n"
+	"WHERE roident < " CppAsString2(FIRST_CLUSTER_ORIGIN) ";\n"
+														  "END$$" END_COMMAND;
 
 char *clean_survey(void)
 {

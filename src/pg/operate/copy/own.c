@@ -59,7 +59,8 @@ static const char server_objects[] =
 										 "UNION ALL SELECT pg_catalog.format('replication origin "
 										 "%I', roname) "
 										 "FROM pg_catalog.pg_replication_origin WHERE NOT "
-										 "pg_catalog.starts_with(roname, 'pg_')";
+										 "pg_catalog.starts_with(roname, 'pg_') AND roident "
+										 "< " CppAsString2(FIRST_CLUSTER_ORIGIN);
 
 static const char local_objects[] =
 	"SELECT pg_catalog.pg_describe_object(c.tableoid, c.oid, 0) FROM pg_catalog.pg_class c "
