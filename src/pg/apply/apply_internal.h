@@ -95,6 +95,7 @@ typedef struct ApplyTable
 	ScanKeyData keys[INDEX_MAX_KEYS];
 	int key_columns[INDEX_MAX_KEYS]; /* positions in columns */
 	BlockNumber near;				 /* a search without an index begins at the last match */
+	struct RowHints *hints;			 /* NULL before the first search by image */
 
 	MemoryContext batch_cx; /* values of the rows that wait for insertion */
 	TupleTableSlot **batch; /* cap: APPLY_BATCH_ROWS, created when needed */

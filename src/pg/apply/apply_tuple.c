@@ -10,6 +10,7 @@
 #include "apply_fit.h"
 #include "apply_internal.h"
 #include "apply_repair.h"
+#include "row_hints.h"
 #include "similar_row.h"
 
 #include "capture/lock_chain.h"
@@ -218,6 +219,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 	table->evaluates = false;
 	table->writable = false;	/* it may have been, before a command of the entry */
 	table->near = 0;			/* a command of the entry may have made it shorter; while it is open, nobody can */
+	table->hints = NULL;
 	InitDirtySnapshot(table->dirty);
 	table->sent = NULL;
 	ItemPointerSetInvalid(&table->place);
@@ -623,27 +625,32 @@ static bool find_at_place(ApplyTable *table, MemoryContext work, const WireValue
 	return false;
 }
 
+typedef struct ImageSearch
+{
+	ApplyTable *table;
+	MemoryContext work;
+	const WireValue *image;
+} ImageSearch;
+
+static bool found_is_free_match(void *arg)
+{
+	ImageSearch *search = arg;
+
+	return !TransactionIdIsValid(doubtful_because(search->table)) &&
+		found_matches(search->table, search->work, search->image, false) && !found_is_locked(search->table);
+}
+
 /*
- * Byte for byte, not by the types' equality: of numeric 1.0 and 1.00 every replica must take the same (failure scenario D10). Of rows equal in
- * all bytes any will do, for what is left is the same: one that nobody holds, or else one that is only locked; what is in doubt is waited for when
+ * Of rows equal in all bytes any will do, for what is left is the same: one that nobody holds, or else one that is only locked; what is in doubt is waited for when
  * there is no other. A wait makes the guard end the holder's transaction, which has nothing to do with this entry when another row is free.
  */
-static bool find_by_image(ApplyTable *table, const WireValue *search)
+static bool scan_for_image(ApplyTable *table, MemoryContext work, const WireValue *search)
 {
-	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply search", ALLOCSET_SMALL_SIZES);
-	TableScanDesc scan;
-	int			level = value_settings_begin(table->settings);
+	TableScanDesc scan = table->scan != NULL ? NULL : begin_rows(table);
 	TransactionId doubt;
 	bool		locked = false;
 	bool		found;
 
-	if (find_at_place(table, work, search))
-	{
-		value_settings_end(level);
-		MemoryContextDelete(work);
-		return true;
-	}
-	scan = table->scan != NULL ? NULL : begin_rows(table);
 	if (scan == NULL)
 	{
 		set_keys(table, search);
@@ -655,13 +662,26 @@ static bool find_by_image(ApplyTable *table, const WireValue *search)
 			XactLockTableWait(doubt, NULL, NULL, XLTW_None);
 		start_image_scan(table, scan);
 	}
-	value_settings_end(level);
 	if (scan != NULL)
-	{
 		table_endscan(scan);
+	return found;
+}
+
+/* Byte for byte, not by the types' equality: of numeric 1.0 and 1.00 every replica must take the same (failure scenario D10). */
+static bool find_by_image(ApplyTable *table, const WireValue *search)
+{
+	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply search", ALLOCSET_SMALL_SIZES);
+	int			level = value_settings_begin(table->settings);
+	bool		found = find_at_place(table, work, search);
+
+	if (!found)
+	{
+		found = row_hints_find(table, search, found_is_free_match, &(ImageSearch){table, work, search}) ||
+			scan_for_image(table, work, search);
 		if (found)
-			table->near = ItemPointerGetBlockNumber(&table->found->tts_tid);
+			row_hints_note_found(table, ItemPointerGetBlockNumber(&table->found->tts_tid));
 	}
+	value_settings_end(level);
 	MemoryContextDelete(work);
 	return found;
 }
