@@ -124,6 +124,14 @@ def filters_aggregates_sorts_and_limits_run_on_the_replicas(c):
 
 
 @test
+def a_parallel_unsafe_function_runs_in_the_session(c):
+    compare(c, """
+        CREATE FUNCTION session_pid(int) RETURNS int IMMUTABLE LANGUAGE internal
+            AS 'pg_backend_pid';
+        SELECT count(*) FROM customer WHERE session_pid(id) = pg_backend_pid()""")
+
+
+@test
 def a_statement_sees_its_own_changes_of_settings(c):
     scan = "SELECT id FROM customer WHERE id + 0 = current_setting('app.id')::int"
     for setter in "set_config('app.id', %s::text, true)", "choose(%s)":

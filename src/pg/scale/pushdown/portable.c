@@ -109,6 +109,16 @@ static bool depends_only_on_settings(Form_pg_proc function, bool is_operator)
 	}
 }
 
+/*
+ * Only PARALLEL SAFE promises that a function works in another process. Some of orafce's are
+ * immutable, but read the session's calendar. Operators are trusted, because indexes need them.
+ */
+static bool may_use_session_state(Form_pg_proc function, const Node *call)
+{
+	return function->oid >= FirstUnpinnedObjectId && function->proparallel != PROPARALLEL_SAFE &&
+		   IsA(call, FuncExpr);
+}
+
 static bool is_node_bound_function(Oid oid, void *node)
 {
 	HeapTuple tuple;
@@ -126,6 +136,7 @@ static bool is_node_bound_function(Oid oid, void *node)
 		(oid < FirstUnpinnedObjectId || function->prolang == ClanguageId ||
 		 function->prolang == INTERNALlanguageId) &&
 		!oid_hashes_in_function(oid) && !function->proretset && !function->prosecdef &&
+		!may_use_session_state(function, node) &&
 		(function->provolatile == PROVOLATILE_IMMUTABLE ||
 		 depends_only_on_settings(function, IsA(node, OpExpr) || IsA(node, ScalarArrayOpExpr)));
 	is_in_library = function->prolang == ClanguageId;
