@@ -331,6 +331,23 @@ def simultaneous_builds_of_one_index_wait_for_each_other(c):
 
 
 @test
+def a_concurrent_build_survives_a_move_to_its_node(c):
+    make(c, "CREATE TABLE moved AS SELECT generate_series(1, 100) AS id",
+         "SELECT nodedb.create_distributed_table('moved', 'id')")
+    with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder:
+        stopped(c, 1, "index-built", builder.start("CREATE INDEX CONCURRENTLY ON moved (id)").pid)
+        replicas.move(c, 2, 2, 1)
+        while builder.connection.waiting():
+            poll("a build or the end", lambda: release(c, 1, "index-built")
+                 or not builder.connection.waiting())
+        equal(builder.end(), "ok")
+    same_schema(c)
+    equal(c.value(2, "SELECT indisvalid FROM pg_index WHERE indrelid = 'moved'::regclass"), "t")
+    make(c, "DROP TABLE moved")
+    replicas.move(c, 2, 1, 2)
+
+
+@test
 def sharded_tables_are_indexed_concurrently(c):
     compare(c, """
         CREATE TABLE s (tenant int, id int, f int)

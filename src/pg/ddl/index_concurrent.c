@@ -18,6 +18,7 @@
  * A global key becomes unique only afterwards (global_index_pending.c). Until then, a row with node_id 0 claims the name of the table's index.
  *
  * A node builds nothing for a remote table, because its sessions would use the index before the replicas have it. It creates its empty index in step 3.
+ * If the session's node has got a replica by then, the session begins a new build.
  *
  * A build that calls user code leaves a digest of its keys, and step 3 compares those (index_digest.c).
  *
@@ -163,7 +164,8 @@ typedef struct Build
 	char *tablespace; /* if the command names one */
 	Oid relid;		  /* the table that the command has named; InvalidOid for a rebuild */
 	bool sharded;
-	PendingKey key; /* its table is InvalidOid unless this is a global key */
+	bool was_remote; /* of a part: when the build began */
+	PendingKey key;	 /* its table is InvalidOid unless this is a global key */
 	Naming naming;
 	List *parts;				 /* the Builds of the shards; for a plain table, this one */
 	char *definition;			 /* of a part, once it is adopted */
@@ -967,6 +969,7 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 	b->sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
 	if (!b->sharded)
 	{
+		b->was_remote = is_remote(relid);
 		b->parts = list_make1(b);
 		return;
 	}
@@ -981,6 +984,7 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 		*part = *b;
 		part->unique = b->unique && !OidIsValid(b->key.table);
 		part->table = get_rel_name(lfirst_oid(lc));
+		part->was_remote = is_remote(lfirst_oid(lc));
 		part->name = choose_name(analyzed, part->table, get_rel_namespace(relid), "idx");
 		/* Truncation can make the names of two shards' indexes equal. */
 		for (int n = list_length(b->parts);
@@ -1011,8 +1015,24 @@ static void refuse_taken_names(const Build *b)
 			refuse_as_busy(lfirst(lc));
 }
 
-/* Whether a rename explains the error. */
-static bool has_met_rename(Build *b, const ErrorData *error)
+/* The builder skips a remote table, so this node lacks the index if it has got a replica since. */
+static bool has_gained_replica(const Build *b)
+{
+	ListCell *lc;
+
+	foreach (lc, b->parts)
+	{
+		const Build *part = lfirst(lc);
+		Oid table = table_here(part);
+
+		if (part->was_remote && OidIsValid(table) && !is_remote(table))
+			return true;
+	}
+	return false;
+}
+
+/* Whether a rename or a replica's move explains the error. */
+static bool is_worth_restarting(Build *b, const ErrorData *error)
 {
 	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
 	bool found;
@@ -1022,7 +1042,8 @@ static bool has_met_rename(Build *b, const ErrorData *error)
 		category != ERRCODE_INVALID_SCHEMA_NAME)
 		return false;
 	begin();
-	found = is_renamed(b);
+	found = is_renamed(b) || (error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &&
+							  has_gained_replica(b));
 	commit();
 	return found;
 }
@@ -1094,7 +1115,7 @@ static void finish_global_key(Build *b)
 
 /*
  * Step 3 commits in here, so that an error from another node makes the rows unwanted too. Returns
- * false if the name was taken, or if the table was renamed and the nodes have dropped the index.
+ * false if the name was taken, or if the build must restart and the nodes have dropped the index.
  */
 static bool run_build(Build *b)
 {
@@ -1137,7 +1158,7 @@ static bool run_build(Build *b)
 		{
 			in_own_transaction(make_unwanted, b);
 			b->is_cleaning_up = false;
-			must_restart = has_met_rename(b, error);
+			must_restart = is_worth_restarting(b, error);
 			if (error->sqlerrcode != ERRCODE_QUERY_CANCELED &&
 				error->sqlerrcode != ERRCODE_ADMIN_SHUTDOWN &&
 				error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE)
