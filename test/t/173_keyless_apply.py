@@ -21,16 +21,19 @@ def work_of_replica(c, table, changes):
     return int(poll("the statistics", lambda: c.value(2, query, table, changes)))
 
 
-def check(c, table, values, *statements, index=None, changes=CHANGED, where="true"):
+def check_work(c, table, changes):
+    scans = work_of_replica(c, table, changes) / ROWS
+    equal(scans < 50, True, "%d changes cost as much as %.0f scans" % (changes, scans))
+    same_everywhere(c, table)
+
+
+def check(c, table, values, statement, index=None, where="true"):
     c.execute(1, "CREATE TABLE %s AS SELECT %s FROM generate_series(1, %d) i"
               % (table, values, ROWS))
     if index:
         c.execute(1, index)
-    for statement in statements:
-        c.execute(1, SHUFFLED.format(table, statement, where))
-    scans = work_of_replica(c, table, changes) / ROWS
-    equal(scans < 50, True, "%d changes cost as much as %.0f scans" % (changes, scans))
-    same_everywhere(c, table)
+    c.execute(1, SHUFFLED.format(table, statement, where))
+    check_work(c, table, CHANGED)
 
 
 @test
@@ -64,18 +67,50 @@ def a_unique_index_with_nulls(c):
 
 
 @test
-def single_rows_are_found_by_the_most_selective_index(c):
-    c.execute(1, "CREATE TABLE log AS SELECT NULL::text AS level, 'n' || i AS id, 0 AS n"
-                 " FROM generate_series(1, %d) i" % ROWS)
-    c.execute(1, "CREATE INDEX ON log (level); CREATE INDEX ON log (id, abs(n))")
+def rows_that_the_transaction_has_just_written(c):
+    c.execute(1, "CREATE TABLE fresh AS SELECT i, 0 AS n FROM generate_series(1, %d) i" % ROWS)
+    c.execute(1, "CREATE INDEX ON fresh (abs(i)); ANALYZE fresh")
+    c.execute(1, """DO $$BEGIN FOR k IN 1..500 LOOP
+        UPDATE fresh SET n = 1 WHERE abs(i) = k * 7919 % 20000;
+        UPDATE fresh SET n = 2 WHERE abs(i) = k * 7919 % 20000;
+        INSERT INTO fresh VALUES (-50000 - k, 0);
+        UPDATE fresh SET n = 3 WHERE abs(i) = k * 7919 % 20000;
+        DELETE FROM fresh WHERE abs(i) = 50000 + k; END LOOP; END$$""")
+    check_work(c, "fresh", CHANGED)
+
+
+@test
+def long_values_of_equal_length(c):
+    c.execute(1, "CREATE TABLE long (t text); ALTER TABLE long ALTER t SET STORAGE EXTERNAL;"
+                 " INSERT INTO long SELECT lpad(i::text, 9000, 'x') FROM generate_series(1, 1000) i")
+    c.execute(1, SHUFFLED.format("long", "DELETE FROM long", "true"))
+    work = work_of_replica(c, "long", 1000)
+    equal(work < 100 * 1000, True, "1000 changes cost %d" % work)
+
+
+def check_single_rows(c, index, type_name="text"):
+    c.execute(1, "DROP TABLE IF EXISTS log; CREATE TABLE log AS SELECT NULL::text AS level,"
+                 " ('n' || i)::%s AS id, 0 AS n FROM generate_series(1, %d) i" % (type_name, ROWS))
+    c.execute(1, "CREATE INDEX ON log (level); CREATE INDEX ON log " + index)
     c.wait_caught_up()
     before = work_of_replica(c, "log", 0)
-    for i in range(100):
+    for i in range(40):
         c.execute(1, "UPDATE log SET n = n + 1 WHERE id = $1", "n%d" % (ROWS - i * 7919 % 20000))
         c.wait_caught_up()
-    scans = (work_of_replica(c, "log", 100) - before) / ROWS
-    equal(scans < 5, True, "100 changes cost as much as %.0f scans" % scans)
+    scans = (work_of_replica(c, "log", 40) - before) / ROWS
+    equal(scans < 2, True, "40 changes cost as much as %.0f scans" % scans)
     same_everywhere(c, "log")
+
+
+@test
+def single_rows_are_found_by_the_most_selective_index(c):
+    check_single_rows(c, "(id, abs(n))")
+
+
+@test
+def single_rows_are_found_by_an_extensions_hash_index(c):
+    c.execute(1, "CREATE EXTENSION citext")
+    check_single_rows(c, "USING hash (id)", "citext")
 
 
 main()

@@ -384,6 +384,7 @@ static void store_batch(ApplyTable *table)
 		apply_insert_index_entries(table, table->batch[i], table->batch_sent[i], false, false);
 		if (table->batch_sent[i] != NULL)
 			pfree(table->batch_sent[i]);
+		row_hints_note_stored(table, table->batch[i]);
 		sequence_row_applied(table->rel, table->batch[i]);
 		ddl_build_row_applied(table->rel);
 		settings_row_applied(table->rel);
@@ -875,6 +876,7 @@ void apply_update(ApplyTable *table, const WireValue *search, SearchForm form, c
 		apply_index_check_update(table, sent, is_hot);
 	if (sent != NULL)
 		pfree(sent);
+	row_hints_note_stored(table, table->changed);
 	sequence_row_applied(table->rel, table->changed);
 	ddl_build_row_applied(table->rel);
 	settings_row_applied(table->rel);

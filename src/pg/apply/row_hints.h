@@ -15,4 +15,7 @@ extern bool row_hints_find(ApplyTable *table, const WireValue *image, RowTest ac
 /* Call this after the caller's own scan too, with the page that has the row. */
 extern void row_hints_note_found(ApplyTable *table, BlockNumber block);
 
+/* The caller has inserted this row or row version. */
+extern void row_hints_note_stored(ApplyTable *table, TupleTableSlot *row);
+
 #endif
