@@ -12,6 +12,7 @@ setup(nodes=3, init_options="data_groups => 3")
 
 STATUS = "SELECT external_id, remote_lsn FROM pg_replication_origin_status ORDER BY 1"
 CATALOG = "SELECT roname FROM pg_replication_origin ORDER BY 1"
+UNLOCK = "SELECT pg_advisory_unlock_all()"
 # Each item is a new session on the next node. "~" stands for "pg_replication_origin_".
 SESSIONS = [
     ["SELECT ~oid('a')", "SELECT ~progress('a', true)", "SELECT ~session_setup('a')",
@@ -43,9 +44,10 @@ def run(connection, statement):
 
 
 @contextlib.contextmanager
-def applier(c, node, origin):
+def applier(c, node, origin, then="SELECT"):
     with c.connect(node) as connection:
         connection.execute("SELECT pg_replication_origin_session_setup($1)", origin)
+        connection.execute(then)
         yield connection
 
 
@@ -80,9 +82,38 @@ def table(c):
 
 
 @test
-def only_one_of_two_sessions_continues(c):
+def an_origin_has_one_session(c):
+    create(c, "one")
+    with applier(c, 1, "one") as first:
+        for call in ("session_setup('one')", "advance('one', '0/1')", "drop('one')"):
+            fails("55006", c.execute, 2, "SELECT pg_replication_origin_" + call)
+        first.execute("SELECT pg_replication_origin_session_reset()")
+        c.execute(2, "SELECT pg_replication_origin_session_setup('one')")
+
+
+@test
+def serializable_sessions_of_two_origins_do_not_conflict(c):
+    for origin in ("left", "right"):
+        create(c, origin)
+    c.execute(1, "ANALYZE nodedb.replication_origins")
+    with applier(c, 1, "left") as left, applier(c, 2, "right") as right:
+        for session in (left, right):
+            session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO events VALUES (30);"
+                            " SELECT pg_replication_origin_xact_setup('0/30', now())")
+        for session in (left, right):
+            session.execute("COMMIT")
+    c.wait_caught_up()
+    equal(c.execute(3, """
+        SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;
+        SET min_parallel_table_scan_size = 0; SET enable_indexonlyscan = off;
+        SELECT remote_lsn, (SELECT count(*) > 0 FROM pg_attribute)
+        FROM pg_replication_origin_status WHERE external_id = 'left'"""), [("0/30", "t")])
+
+
+@test
+def only_one_session_continues_if_the_lock_is_lost(c):
     create(c, "two")
-    with applier(c, 1, "two") as first, applier(c, 2, "two") as second:
+    with applier(c, 1, "two", UNLOCK) as first, applier(c, 2, "two", UNLOCK) as second:
         apply(first, "0/10", "INSERT INTO events VALUES (10)")
         fails("55006", apply, second, "0/10", "INSERT INTO events VALUES (10)")
         equal(second.value("SELECT pg_replication_origin_session_progress(true)"), "0/10")
@@ -90,6 +121,26 @@ def only_one_of_two_sessions_continues(c):
         c.execute(3, "SELECT pg_replication_origin_drop('two')")
         fails("55006", apply, second, "0/12", "INSERT INTO events VALUES (12)")
     equal(c.value(3, "SELECT sum(id) FROM events WHERE id < 20"), "21")
+
+
+@test
+def a_drop_frees_the_origins_place_on_every_node(c):
+    for i in range(int(c.value(1, "SHOW max_replication_slots")) + 1):
+        create(c, "used")
+        with applier(c, 1, "used", "SELECT pg_replication_origin_session_reset()"):
+            c.execute(2, "SELECT pg_replication_origin_drop('used')")
+        create(c, "takes the ID %d" % i)
+    c.execute(3, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin"
+                 " WHERE roname ~ '^takes'")
+
+
+@test
+def the_catalog_is_current_on_every_node(c):
+    query = "SELECT count(*) FROM pg_replication_origin WHERE roname = 'new'"
+    with c.connect(1) as writer, c.connect(2) as reader:
+        for call, count in (("create", "1"), ("drop", "0")) * 20:
+            writer.execute("SELECT pg_replication_origin_%s('new')" % call)
+            equal(reader.value(query), count)
 
 
 @test

@@ -90,7 +90,8 @@ def long_values_of_equal_length(c):
 
 def check_single_rows(c, index, type_name="text"):
     c.execute(1, "DROP TABLE IF EXISTS log; CREATE TABLE log AS SELECT NULL::text AS level,"
-                 " ('n' || i)::%s AS id, 0 AS n FROM generate_series(1, %d) i" % (type_name, ROWS))
+                 " ('n' || i)::%s AS id, 0 AS n FROM generate_series(1, %d) i"
+              % (type_name, ROWS))
     c.execute(1, "CREATE INDEX ON log (level); CREATE INDEX ON log " + index)
     c.wait_caught_up()
     before = work_of_replica(c, "log", 0)

@@ -6,7 +6,8 @@
  * Invariants:
  * 1. These origins have IDs from FIRST_CLUSTER_ORIGIN on. PostgreSQL takes the lowest free ID.
  * 2. An applier neither fails nor waits for a transaction here, and keeps no lock that another
- *    applier needs. A row can therefore be missing, until a session uses the origin on this node.
+ *    applier needs. A row can therefore be missing until a session uses the origin here, or
+ *    outlast its origin.
  */
 #include "origin_catalog.h"
 
@@ -28,8 +29,7 @@ typedef struct Listing
 {
 	Relation catalog;
 	Bitmapset *used_ids;
-	RepOriginId id; /* of the name that was asked for, or InvalidRepOriginId */
-	ItemPointerData tid;
+	RepOriginId id;		  /* of the name that was asked for, or InvalidRepOriginId */
 	TransactionId writer; /* another transaction that is adding or removing that row */
 } Listing;
 
@@ -55,7 +55,6 @@ static Listing open_listing(const char *name)
 		if (strcmp(TextDatumGetCString(listed), name) != 0)
 			continue;
 		listing.id = id;
-		listing.tid = tuple->t_self;
 		listing.writer = writer;
 	}
 	systable_endscan(scan);
@@ -106,18 +105,20 @@ RepOriginId origin_catalog_add(const char *name, bool waits)
 	}
 }
 
-void origin_catalog_remove(const char *name)
-{
-	Listing listing = open_listing(name);
-
-	if (listing.id >= FIRST_CLUSTER_ORIGIN && !TransactionIdIsValid(listing.writer))
-		CatalogTupleDelete(listing.catalog, &listing.tid);
-	close_listing(&listing);
-}
-
+/* PostgreSQL 15 would keep an exclusive lock on the catalog, which blocks the appliers. */
 static void drop_origin(void *name)
 {
+	Relation catalog = table_open(ReplicationOriginRelationId, AccessShareLock);
+
 	replorigin_drop_by_name(name, true, true);
+	if (CheckRelationLockedByMe(catalog, ExclusiveLock, false))
+		UnlockRelation(catalog, ExclusiveLock);
+	table_close(catalog, AccessShareLock);
+}
+
+void origin_catalog_drop(const char *name)
+{
+	drop_origin(unconstify(char *, name));
 }
 
 static bool is_in_use(void *arg, const ErrorData *error)
@@ -128,6 +129,16 @@ static bool is_in_use(void *arg, const ErrorData *error)
 void origin_catalog_drop_if_unused(const char *name)
 {
 	(void) subtransaction_try(drop_origin, is_in_use, unconstify(char *, name));
+}
+
+/* PostgreSQL's drop also frees the origin's place among max_replication_slots. */
+void origin_catalog_remove(const char *name)
+{
+	Listing listing = open_listing(name);
+
+	close_listing(&listing);
+	if (listing.id >= FIRST_CLUSTER_ORIGIN && !TransactionIdIsValid(listing.writer))
+		origin_catalog_drop_if_unused(name);
 }
 
 void origin_catalog_set_progress(RepOriginId id, XLogRecPtr lsn)

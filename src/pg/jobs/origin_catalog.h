@@ -14,10 +14,11 @@
  */
 extern RepOriginId origin_catalog_add(const char *name, bool waits);
 
-/* Remove the origin, unless it is node-local or another transaction is changing its row. */
+/* Remove the origin, unless it is node-local or in use, or another transaction is changing it. */
 extern void origin_catalog_remove(const char *name);
 
 /* These act on any origin of this node, and on the progress that PostgreSQL keeps for it. */
+extern void origin_catalog_drop(const char *name);
 extern void origin_catalog_drop_if_unused(const char *name);
 extern void origin_catalog_set_progress(RepOriginId id, XLogRecPtr lsn);
 

@@ -8,8 +8,8 @@
  *
  * Invariants:
  * 1. A transaction's changes and its origin's progress are committed together.
- * 2. A session only advances the progress that it has last read or written. Of two sessions that
- *    continue from one position, on any nodes, only one commits.
+ * 2. A session holds an advisory lock on its origin. In case it loses that lock, it only advances
+ *    the progress that it has last read or written.
  * 3. The table decides whether an origin exists. The catalog only lists it (origin_catalog.c).
  */
 #include "origins.h"
@@ -70,6 +70,12 @@ static char *cluster_origin_name(FunctionCallInfo fcinfo)
 	return strncmp(name, "pg_", 3) != 0 && has_table() ? name : NULL;
 }
 
+/* Under SERIALIZABLE, a scan would conflict with the progress of all other origins. */
+static void avoid_table_scans(void)
+{
+	setting_save("enable_seqscan", "off");
+}
+
 /* Like session_internal_begin(), but the queries see as much as those of the session would. */
 static void begin_queries(Rights *caller)
 {
@@ -77,6 +83,7 @@ static void begin_queries(Rights *caller)
 
 	session_internal_begin(caller);
 	setting_save("nodedb.read_consistency", consistency);
+	avoid_table_scans();
 }
 
 static XLogRecPtr result_lsn(uint64 row)
@@ -98,6 +105,30 @@ static bool query_origin(const char *sql, const char *name, XLogRecPtr *lsn)
 		*lsn = result_lsn(0);
 	session_internal_end(&caller);
 	return found;
+}
+
+/* Call an advisory lock function that returns a boolean, with the origin's key. */
+static bool call_lock_function(const char *function, const char *name)
+{
+	Rights caller;
+	bool is_null;
+	bool result;
+
+	begin_queries(&caller);
+	internal_run(
+		psprintf("SELECT %s(hashtextextended('nodedb origin ' || $1 COLLATE \"C\", 0))", function),
+		ARGUMENTS(ARGUMENT_TEXT(name)));
+	result = DatumGetBool(internal_value(0, 1, &is_null));
+	session_internal_end(&caller);
+	return result;
+}
+
+static void lock_for_transaction(const char *name)
+{
+	if (!call_lock_function("pg_try_advisory_xact_lock", name))
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+						errmsg("replication origin \"%s\" is already active", name),
+						errdetail("Another session uses it, possibly on another node.")));
 }
 
 static bool origin_exists(const char *name)
@@ -157,11 +188,14 @@ Datum origins_drop(PG_FUNCTION_ARGS)
 {
 	char *name = cluster_origin_name(fcinfo);
 
-	if (name != NULL &&
-		query_origin("DELETE FROM nodedb." TABLE_NAME " WHERE name = $1 RETURNING lsn", name,
-					 &(XLogRecPtr){InvalidXLogRecPtr}))
-		(void) origin_catalog_add(name, true);
-	return pg_replication_origin_drop(fcinfo);
+	if (name == NULL)
+		return pg_replication_origin_drop(fcinfo);
+	lock_for_transaction(name);
+	if (!query_origin("DELETE FROM nodedb." TABLE_NAME " WHERE name = $1 RETURNING lsn", name,
+					  &(XLogRecPtr){InvalidXLogRecPtr}))
+		raise_missing(name);
+	origin_catalog_drop(name);
+	PG_RETURN_VOID();
 }
 
 Datum origins_oid(PG_FUNCTION_ARGS)
@@ -183,6 +217,7 @@ Datum origins_session_setup(PG_FUNCTION_ARGS)
 	/* In the other cases, PostgreSQL raises an error. */
 	if (name != NULL && !RecoveryInProgress() && replorigin_session_origin == InvalidRepOriginId)
 	{
+		lock_for_transaction(name);
 		lsn = read_progress(name);
 		origin_catalog_set_progress(origin_catalog_add(name, true), lsn);
 	}
@@ -191,6 +226,8 @@ Datum origins_session_setup(PG_FUNCTION_ARGS)
 		pfree(session_name);
 	session_name = name != NULL ? MemoryContextStrdup(TopMemoryContext, name) : NULL;
 	known_lsn = lsn;
+	if (name != NULL)
+		(void) call_lock_function("pg_try_advisory_lock", name);
 	if (runners_are_available() && (name == NULL || XLogLogicalInfoActive()))
 		ereport(WARNING,
 				(errmsg("other nodes decode this session's changes without a replication origin"),
@@ -201,6 +238,13 @@ Datum origins_session_setup(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
+Datum origins_session_reset(PG_FUNCTION_ARGS)
+{
+	if (session_has_cluster_origin())
+		(void) call_lock_function("pg_advisory_unlock", session_name);
+	return pg_replication_origin_session_reset(fcinfo);
+}
+
 Datum origins_advance(PG_FUNCTION_ARGS)
 {
 	char *name = cluster_origin_name(fcinfo);
@@ -208,6 +252,7 @@ Datum origins_advance(PG_FUNCTION_ARGS)
 	/* PostgreSQL refuses to advance the session's origin. */
 	if (name == NULL || is_session_origin(name))
 		return pg_replication_origin_advance(fcinfo);
+	lock_for_transaction(name);
 	if (!query_origin("UPDATE nodedb." TABLE_NAME " SET lsn = $2 WHERE name = $1 RETURNING lsn",
 					  name, &(XLogRecPtr){PG_GETARG_LSN(1)}))
 		raise_missing(name);
@@ -247,20 +292,21 @@ static void keep_local_origins(ReturnSetInfo *result)
 
 Datum origins_status(PG_FUNCTION_ARGS)
 {
+	static const char query[] = SELECT_ORIGINS " WHERE lsn > '0/0' ORDER BY name";
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
 	Rights caller;
 	uint64 count;
 
 	(void) pg_show_replication_origin_status(fcinfo);
-	if (!has_table() || IsInParallelMode())
+	if (!has_table())
 		return (Datum) 0;
 	keep_local_origins(result);
 	/* Monitoring must work on a node that is not ready. */
-	if (serving_check().ready)
+	if (serving_check().ready && !IsInParallelMode())
 		begin_queries(&caller);
 	else
 		session_internal_begin(&caller);
-	count = internal_run(SELECT_ORIGINS " WHERE lsn > '0/0' ORDER BY name", NULL);
+	count = IsInParallelMode() ? internal_read(query, NULL, 0) : internal_run(query, NULL);
 	for (uint64 i = 0; i < count; i++)
 	{
 		char *name = internal_text(i, 2);
@@ -279,6 +325,7 @@ Datum origins_status(PG_FUNCTION_ARGS)
 
 static void record_progress(void *arg)
 {
+	avoid_table_scans();
 	if (adoption_phase() == ADOPTION_LEAVING || !has_table() ||
 		internal_run("UPDATE nodedb." TABLE_NAME " SET lsn = $2 WHERE name = $1 AND lsn = $3",
 					 ARGUMENTS(ARGUMENT_TEXT(session_name), ARGUMENT_LSN(committing_lsn),

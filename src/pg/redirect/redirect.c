@@ -151,6 +151,7 @@ static const Redirection redirections[] = {
 	{F_PG_REPLICATION_ORIGIN_DROP, origins_drop, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_OID, origins_oid, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_SESSION_SETUP, origins_session_setup, SINCE_0_7},
+	{F_PG_REPLICATION_ORIGIN_SESSION_RESET, origins_session_reset, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_SESSION_PROGRESS, origins_session_progress, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_ADVANCE, origins_advance, SINCE_0_7},
 	{F_PG_REPLICATION_ORIGIN_PROGRESS, origins_progress, SINCE_0_7},

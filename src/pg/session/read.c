@@ -37,6 +37,7 @@
 #include "state/replica/replicas.h"
 #include "state/commit/order_gaps.h"
 #include "shmem.h"
+#include "state/member/serving.h"
 #include "transaction_end.h"
 #include "util/process_mode.h"
 #include "util/rethrow.h"
@@ -54,6 +55,7 @@
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_replication_origin.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -128,6 +130,13 @@ holds_large_objects(const RangeTblEntry *rte)
 		pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING;
 }
 
+/* So does this one (jobs/origins.c), which monitoring must be able to read on a node that is not ready. */
+static bool
+lists_origins(const RangeTblEntry *rte)
+{
+	return rte->relid == ReplicationOriginRelationId && MyBackendType == B_BACKEND && serving_check().ready;
+}
+
 /* And the data groups that it reads from, apart from those of the partitions that are not in `scanned`, unless that is NULL. */
 static Reads
 tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
@@ -145,7 +154,7 @@ tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
 			continue;
 		if (reads == READS_NOTHING)
 			reads = READS_LOCALLY;
-		if (is_replicated_matview(rte) || holds_large_objects(rte))
+		if (is_replicated_matview(rte) || holds_large_objects(rte) || lists_origins(rte))
 		{
 			reads = READS_DISTRIBUTED;
 			groups->some = bms_add_member(groups->some, PLACEMENT_DEFAULT);
