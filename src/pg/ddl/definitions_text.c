@@ -112,11 +112,13 @@ static char *print_column(Form_pg_attribute column)
 static char *print_default(Relation rel, AttrNumber column)
 {
 	const TupleConstr *constraints = RelationGetDescr(rel)->constr;
+	/* Only a generated column can name others. Preparing their names takes quadratic time. */
+	bool names_columns = TupleDescAttr(RelationGetDescr(rel), column - 1)->attgenerated != '\0';
 
 	for (int i = 0; constraints != NULL && i < constraints->num_defval; i++)
 		if (constraints->defval[i].adnum == column)
 			return print_expression(CStringGetTextDatum(constraints->defval[i].adbin),
-									RelationGetRelid(rel));
+									names_columns ? RelationGetRelid(rel) : InvalidOid);
 	return "no default";
 }
 
