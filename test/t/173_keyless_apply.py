@@ -82,17 +82,19 @@ def rows_that_the_transaction_has_just_written(c):
 @test
 def long_values_of_equal_length(c):
     c.execute(1, "CREATE TABLE long (t text); ALTER TABLE long ALTER t SET STORAGE EXTERNAL;"
-                 " INSERT INTO long SELECT lpad(i::text, 9000, 'x') FROM generate_series(1, 1000) i")
+                 " INSERT INTO long SELECT lpad(i::text, 9000) FROM generate_series(1, 1000) i")
     c.execute(1, SHUFFLED.format("long", "DELETE FROM long", "true"))
     work = work_of_replica(c, "long", 1000)
     equal(work < 100 * 1000, True, "1000 changes cost %d" % work)
 
 
 def check_single_rows(c, index, type_name="text"):
-    c.execute(1, "DROP TABLE IF EXISTS log; CREATE TABLE log AS SELECT NULL::text AS level,"
+    c.execute(1, "DROP TABLE IF EXISTS log; DROP TYPE IF EXISTS kind;"
+                 " CREATE TYPE kind AS ENUM ('a');"
+                 " CREATE TABLE log AS SELECT NULL::text AS level, 'a'::kind,"
                  " ('n' || i)::%s AS id, 0 AS n FROM generate_series(1, %d) i"
               % (type_name, ROWS))
-    c.execute(1, "CREATE INDEX ON log (level); CREATE INDEX ON log " + index)
+    c.execute(1, "CREATE UNIQUE INDEX ON log (level); CREATE INDEX ON log " + index)
     c.wait_caught_up()
     before = work_of_replica(c, "log", 0)
     for i in range(40):
@@ -105,7 +107,7 @@ def check_single_rows(c, index, type_name="text"):
 
 @test
 def single_rows_are_found_by_the_most_selective_index(c):
-    check_single_rows(c, "(id, abs(n))")
+    check_single_rows(c, "(kind, id, abs(n))")
 
 
 @test

@@ -143,11 +143,11 @@ static int make_keys(const Search *search, Relation index, ScanKey keys)
 		if (value->form == VALUE_NULL && is_btree)
 			ScanKeyEntryInitialize(&keys[count], SK_ISNULL | SK_SEARCHNULL, count + 1,
 								   InvalidStrategy, InvalidOid, InvalidOid, InvalidOid, (Datum) 0);
-		else if (value->form == VALUE_RAW)
+		else if (value->form == VALUE_RAW || (value->form == VALUE_PARTS && type == ANYENUMOID))
 			ScanKeyEntryInitialize(
 				&keys[count], 0, count + 1, equal, InvalidOid, index->rd_indcollation[count],
 				equality,
-				value_decode(&table->columns[c].column.type, VALUE_RAW, value->data, value->len));
+				value_decode(&table->columns[c].column.type, value->form, value->data, value->len));
 		else
 			break;
 	}
@@ -360,12 +360,22 @@ static bool is_map_worthwhile(const ApplyTable *table, RowHints *hints)
 
 /* ---- searches ---- */
 
+/* Whether the caller's own search, by a unique index, meets only one row. */
+static bool has_unique_key(const Search *search)
+{
+	const ApplyTable *table = search->table;
+
+	for (int i = 0; table->scan != NULL && i < table->n_keys; i++)
+		if (search->image[table->key_columns[i]].form == VALUE_NULL)
+			return false;
+	return table->scan != NULL;
+}
+
 static bool find_with_hints(const Search *search, RowHints *hints)
 {
 	if (hints->map != NULL && find_in_map(search, hints->map))
 		return true;
-	/* The caller's unique index is better than these, unless its columns are null. */
-	if (search->table->scan != NULL)
+	if (has_unique_key(search))
 		return false;
 	return (hints->has_found && find_nearby(search)) ||
 		   (!hints->indexes_failed && find_in_indexes(search, hints));
