@@ -10,7 +10,8 @@ import shutil
 import socket
 import struct
 
-from harness import equal, long_test, main, need_mounts, needs, poll, same_everywhere, setup, test
+from harness import (Cluster, equal, long_test, main, need_mounts, needs, poll, same_everywhere,
+                     setup, test)
 from cli import Running, address, closed_port, connection_options, nodedb, plain_server
 from forward import Forward
 from manual import ROOT
@@ -561,6 +562,21 @@ def replace_by_name_and_late_removal(c):
     c.stop(server.number)
     poll("two nodes away", lambda: states(c) == ["working", "away", "away"])
     nodedb(first, "remove", "new", "--timeout", "2", status=1, says="may still take effect")
+
+
+@long_test
+def a_removal_next_to_a_dead_node_warns_and_can_be_repeated(_):
+    with Cluster(3) as c:
+        c.stop(2)
+        poll("a node away", lambda: "away" in states(c))
+        remove = (c.servers[1], "remove", "node3", "--timeout", "10")
+        nodedb(*remove, status=1, says='these nodes are not ready: "node2" (away)')
+        equal(states(c)[2], "leaving")
+        with Running(*remove[:3], "--yes") as removal:
+            removal.expect("removing node 3")
+            c.start(2)
+            removal.finish(0)
+        c.servers.pop(3).discard()
 
 
 main()

@@ -6,6 +6,7 @@
  */
 #include "member.h"
 #include "terminal.h"
+#include "text.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -113,6 +114,26 @@ static ExitStatus report_failed_removal(Server *server, const Member *member, bo
 	return EXIT_FAILED;
 }
 
+static bool warn_of_unready_members(Server *server, const Member *removed)
+{
+	char *names = NULL;
+
+	if (!server_value(server,
+					  "SELECT coalesce(string_agg(format('\"%s\" (%s)', name, state), ', '"
+					  " ORDER BY node_id), '') FROM" MEMBERS
+					  "WHERE node_id <> $1 AND NOT " MEMBER_IN_ORDER,
+					  PARAMETERS(removed->id), &names))
+		return false;
+	if (names[0] != '\0')
+	{
+		report_warning("%s will stop serving, and these nodes are not ready: %s", removed->label,
+					   text_one_line(names));
+		report_hint("Repair or remove them first.");
+	}
+	free(names);
+	return true;
+}
+
 ExitStatus command_remove(const Options *options)
 {
 	static const char remaining[] =
@@ -124,6 +145,7 @@ ExitStatus command_remove(const Options *options)
 	double deadline;
 	Server server;
 	Member member;
+	bool is_in_service;
 	bool drains;
 	bool serves_alone = false;
 
@@ -135,13 +157,16 @@ ExitStatus command_remove(const Options *options)
 		report_hint("Connect to a node that stays in the cluster.");
 		return EXIT_FAILED;
 	}
+	is_in_service = member.is_connected && !member.is_leaving;
+	if (is_in_service && !warn_of_unready_members(&server, &member))
+		return server_report(&server);
 	if (options->yes == NULL &&
 		!prompt_confirm("Remove %s from the cluster? It can return only as a new node.",
 						member.label))
 		return EXIT_FAILED;
 	interrupt_defer();
 	deadline = deadline_after(options->timeout_seconds);
-	drains = member.is_connected && options->no_drain == NULL;
+	drains = is_in_service && options->no_drain == NULL;
 	if (drains && !server_test(&server,
 							   "SELECT NOT EXISTS (SELECT FROM" MEMBERS
 							   "WHERE node_id <> $1 AND NOT witness AND " MEMBER_IN_ORDER ")",

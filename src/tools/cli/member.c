@@ -33,7 +33,7 @@ static bool find_by_id_or_name(Server *server, const char *id, const char *name,
 {
 	PGresult *rows = server_query(server,
 								  "SELECT node_id, name, address, is_self, connected, state LIKE "
-								  "'drain%', witness FROM" MEMBERS
+								  "'drain%', witness, state = 'leaving' FROM" MEMBERS
 								  "WHERE node_id::text = $1 OR name = $2 OR is_self AND $1 IS NULL",
 								  PARAMETERS(id, name));
 	int matches = PQntuples(rows);
@@ -50,6 +50,7 @@ static bool find_by_id_or_name(Server *server, const char *id, const char *name,
 		member->is_connected = PQgetvalue(rows, 0, 4)[0] == 't';
 		member->is_drained = PQgetvalue(rows, 0, 5)[0] == 't';
 		member->is_witness = PQgetvalue(rows, 0, 6)[0] == 't';
+		member->is_leaving = PQgetvalue(rows, 0, 7)[0] == 't';
 	}
 	PQclear(rows);
 	return matches == 1 || fail_to_find(server, id, matches);

@@ -39,6 +39,7 @@ typedef struct Member
 	bool is_connected;
 	bool is_drained;
 	bool is_witness;
+	bool is_leaving;
 } Member;
 
 /* Look up a member by its name or ID. NULL means the server's own node. */
