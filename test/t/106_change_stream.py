@@ -101,6 +101,18 @@ def tables_that_are_rewritten_or_spread_do_not_come_again(c):
 
 
 @test
+def a_local_slot_returns_all_earlier_commits(c):
+    c.execute(1, "CREATE TABLE prompt (id int)")
+    c.execute(1, "SELECT pg_create_logical_replication_slot('seen', 'test_decoding')")
+    with c.connect(1) as reader, c.connect(2) as other:
+        for writer in (reader, other) * 10:
+            writer.execute("INSERT INTO prompt VALUES (1)")
+            equal(reader.value("SELECT count(*) FROM pg_logical_slot_get_changes('seen', NULL,"
+                               " NULL) WHERE data ~ 'prompt'"), "1")
+    c.execute(1, "SELECT pg_drop_replication_slot('seen'); DROP TABLE prompt")
+
+
+@test
 def published_shards_are_not_dropped(c):
     c.execute(1, "CREATE TABLE x (id int); SELECT nodedb.create_distributed_table('x', 'id', 2);"
                  " CREATE PUBLICATION x FOR TABLE x_0, x_1")

@@ -16,6 +16,7 @@
 #include "entries.h"
 #include "merge.h"
 #include "shmem.h"
+#include "state/member/serving.h"
 #include "state/worker/workers.h"
 #include "util/latch_sleep.h"
 #include "util/monotonic.h"
@@ -319,6 +320,16 @@ static bool parse_options(ArrayType *array, List **options)
 	return count % 2 == 0;
 }
 
+/* PostgreSQL reads only flushed WAL, and replicated commits do not wait for a flush. */
+static void flush_earlier_commits(void)
+{
+	if (RecoveryInProgress() || worker_own_kind() == WORKER_SLOTS)
+		return;
+	if (serving_check().ready)
+		slots_await_earlier_commits();
+	(void) current_lsn_flush();
+}
+
 static Datum read_changes(FunctionCallInfo fcinfo, PGFunction original, bool consumes, bool binary)
 {
 	int32 rows_max = PG_ARGISNULL(2) ? 0 : PG_GETARG_INT32(2);
@@ -327,7 +338,10 @@ static Datum read_changes(FunctionCallInfo fcinfo, PGFunction original, bool con
 	/* PostgreSQL's function reports invalid options before it reads anything. */
 	if (!names_cluster_slot(fcinfo) || PG_ARGISNULL(3) ||
 		!parse_options(PG_GETARG_ARRAYTYPE_P(3), &options))
+	{
+		flush_earlier_commits();
 		return original(fcinfo);
+	}
 	InitMaterializedSRF(fcinfo, 0);
 	reading = (Reading){.slot = NameStr(*PG_GETARG_NAME(0)),
 						.upto = PG_ARGISNULL(1) ? InvalidXLogRecPtr : PG_GETARG_LSN(1),
