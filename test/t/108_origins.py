@@ -144,6 +144,20 @@ def the_catalog_is_current_on_every_node(c):
 
 
 @test
+def the_functions_take_a_current_snapshot(c):
+    create(c, "strict")
+    with c.connect(1) as writer, c.connect(2) as session:
+        session.execute("SET default_transaction_isolation = 'repeatable read'")
+        for call in ("oid('strict')", "session_setup('strict')", "session_progress(true)",
+                     "progress('strict', true)", "session_reset()", "advance('strict', '0/1')",
+                     "drop('strict')", "create('strict')") * 5:
+            writer.execute("INSERT INTO events VALUES (40)")
+            session.execute("SELECT pg_replication_origin_" + call)
+            writer.execute("INSERT INTO events VALUES (40)")
+            session.execute(STATUS)
+
+
+@test
 def progress_survives_a_crash(c):
     create(c, "crash")
     with applier(c, 2, "crash") as connection:

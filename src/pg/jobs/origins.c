@@ -141,7 +141,8 @@ pg_noreturn static void raise_missing(const char *name)
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 					errmsg("replication origin \"%s\" does not exist", name),
 					replorigin_by_name(name, true) != InvalidRepOriginId
-						? errhint("Use an origin in the database in which it was created.")
+						? errhint("Use an origin in the database in which it was created. If that "
+								  "was dropped, create the origin again.")
 						: 0));
 }
 

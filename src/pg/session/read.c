@@ -304,6 +304,17 @@ function_reads(Oid function)
 			case F_LO_PUT:
 			case F_LO_UNLINK:
 				return IsolationIsSerializable();
+			/* Their queries (jobs/origins.c) cannot exchange the transaction's snapshot. */
+			case F_PG_REPLICATION_ORIGIN_CREATE:
+			case F_PG_REPLICATION_ORIGIN_DROP:
+			case F_PG_REPLICATION_ORIGIN_OID:
+			case F_PG_REPLICATION_ORIGIN_SESSION_SETUP:
+			case F_PG_REPLICATION_ORIGIN_SESSION_RESET:
+			case F_PG_REPLICATION_ORIGIN_SESSION_PROGRESS:
+			case F_PG_REPLICATION_ORIGIN_ADVANCE:
+			case F_PG_REPLICATION_ORIGIN_PROGRESS:
+			case F_PG_SHOW_REPLICATION_ORIGIN_STATUS:
+				return IsolationUsesXactSnapshot() && serving_check().ready;
 			default:
 				return false;
 		}
