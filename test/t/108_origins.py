@@ -102,12 +102,6 @@ def serializable_sessions_of_two_origins_do_not_conflict(c):
                             " SELECT pg_replication_origin_xact_setup('0/30', now())")
         for session in (left, right):
             session.execute("COMMIT")
-    c.wait_caught_up()
-    equal(c.execute(3, """
-        SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;
-        SET min_parallel_table_scan_size = 0; SET enable_indexonlyscan = off;
-        SELECT remote_lsn, (SELECT count(*) > 0 FROM pg_attribute)
-        FROM pg_replication_origin_status WHERE external_id = 'left'"""), [("0/30", "t")])
 
 
 @test
@@ -193,6 +187,11 @@ def changes_of_remote_tables_advance_an_origin(c):
         apply(connection, "0/10", "INSERT INTO far VALUES (1)")
         apply(connection, "0/11", "UPDATE far SET id = 2")
     equal([progress(c, i, "far") for i in c], ["0/11"] * 3)
+    equal(c.execute(3, """
+        SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;
+        SET min_parallel_table_scan_size = 0; SET enable_indexonlyscan = off;
+        SELECT remote_lsn, (SELECT count(*) > 0 FROM pg_attribute)
+        FROM pg_replication_origin_status WHERE external_id = 'far'"""), [("0/11", "t")])
 
 
 @long_test

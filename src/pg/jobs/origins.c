@@ -19,11 +19,14 @@
 #include "jobs.h"
 #include "nodedb.h"
 #include "origin_catalog.h"
+#include "placement.h"
+#include "session/read.h"
 #include "standby.h"
 #include "state/member/adoption_state.h"
 #include "state/member/runner.h"
 #include "state/member/serving.h"
 #include "transaction_end.h"
+#include "util/catalog_scan.h"
 #include "util/setting_save.h"
 
 #include "access/xlog.h"
@@ -115,6 +118,7 @@ static bool call_lock_function(const char *function, const char *name)
 	bool result;
 
 	begin_queries(&caller);
+	setting_save("nodedb.advisory_locks", "cluster");
 	internal_run(
 		psprintf("SELECT %s(hashtextextended('nodedb origin ' || $1 COLLATE \"C\", 0))", function),
 		ARGUMENTS(ARGUMENT_TEXT(name)));
@@ -291,34 +295,36 @@ static void keep_local_origins(ReturnSetInfo *result)
 	MemoryContextSwitchTo(caller);
 }
 
+static void add_status(ReturnSetInfo *result, HeapTuple origin, TupleDesc columns)
+{
+	bool is_null;
+	Datum name = heap_getattr(origin, 1, columns, &is_null);
+	Datum lsn = heap_getattr(origin, 2, columns, &is_null);
+	RepOriginId id = replorigin_by_name(TextDatumGetCString(name), true);
+	Datum values[] = {ObjectIdGetDatum(id), name, lsn, LSNGetDatum(InvalidXLogRecPtr)};
+	bool nulls[lengthof(values)] = {id == InvalidRepOriginId};
+
+	if (DatumGetLSN(lsn) != InvalidXLogRecPtr)
+		tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+}
+
+/* This runs no query, because it must work in a parallel plan and on a node that is not ready. */
 Datum origins_status(PG_FUNCTION_ARGS)
 {
-	static const char query[] = SELECT_ORIGINS " WHERE lsn > '0/0' ORDER BY name";
 	ReturnSetInfo *result = (ReturnSetInfo *) fcinfo->resultinfo;
-	Rights caller;
-	uint64 count;
+	SysScanDesc scan;
+	HeapTuple origin;
 
 	(void) pg_show_replication_origin_status(fcinfo);
 	if (!has_table())
 		return (Datum) 0;
 	keep_local_origins(result);
-	/* Monitoring must work on a node that is not ready. */
-	if (serving_check().ready && !IsInParallelMode())
-		begin_queries(&caller);
-	else
-		session_internal_begin(&caller);
-	count = IsInParallelMode() ? internal_read(query, NULL, 0) : internal_run(query, NULL);
-	for (uint64 i = 0; i < count; i++)
-	{
-		char *name = internal_text(i, 2);
-		RepOriginId id = replorigin_by_name(name, true);
-		Datum values[] = {ObjectIdGetDatum(id), CStringGetTextDatum(name),
-						  LSNGetDatum(result_lsn(i)), LSNGetDatum(InvalidXLogRecPtr)};
-		bool nulls[lengthof(values)] = {id == InvalidRepOriginId};
-
-		tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
-	}
-	session_internal_end(&caller);
+	if (serving_check().ready)
+		read_await_group(PLACEMENT_DEFAULT);
+	scan = catalog_scan_all(get_relname_relid(TABLE_NAME, nodedb_schema_oid()));
+	while ((origin = systable_getnext(scan)) != NULL)
+		add_status(result, origin, RelationGetDescr(scan->heap_rel));
+	catalog_scan_end(scan);
 	return (Datum) 0;
 }
 

@@ -313,7 +313,6 @@ function_reads(Oid function)
 			case F_PG_REPLICATION_ORIGIN_SESSION_PROGRESS:
 			case F_PG_REPLICATION_ORIGIN_ADVANCE:
 			case F_PG_REPLICATION_ORIGIN_PROGRESS:
-			case F_PG_SHOW_REPLICATION_ORIGIN_STATUS:
 				return IsolationUsesXactSnapshot() && serving_check().ready;
 			default:
 				return false;
