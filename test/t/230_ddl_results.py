@@ -206,6 +206,17 @@ def other_values_travel_as_rows(c):
 
 
 @test
+def an_extensions_compiled_function_runs_only_on_the_origin(c):
+    """Some functions of orafce and hll are immutable, but random or dependent on the session."""
+    migrate(c, "CREATE FUNCTION pid(int) RETURNS int IMMUTABLE PARALLEL SAFE LANGUAGE internal"
+            " AS 'pg_backend_pid'", "CREATE TABLE compiled AS SELECT 1 AS a")
+    for change in ("ALTER a TYPE bigint USING pid(a)", "ADD b int DEFAULT pid(1)",
+                   "ADD g int GENERATED ALWAYS AS (pid(b)) STORED"):
+        migrate(c, "ALTER TABLE compiled " + change)
+        same_everywhere(c, "compiled")
+
+
+@test
 def the_hash_of_an_enum_comes_from_the_origin(c):
     make(c, "CREATE TYPE shade AS ENUM ('dark', 'light')",
          "CREATE OPERATOR ### (FUNCTION = hashenum, RIGHTARG = anyenum)",

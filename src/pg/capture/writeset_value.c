@@ -355,6 +355,8 @@ int value_settings_begin(TextSettings settings)
 	}
 	if (settings == TEXT_ALL)
 	{
+		/* Built-in types treat all positive values alike, but some of extensions do not. */
+		setting_save("extra_float_digits", "3");
 		setting_save("search_path", "pg_catalog");
 		setting_save("lc_monetary", "C");
 		setting_save("timezone", "UTC");

@@ -11,7 +11,6 @@
 #include "capture/writeset_internal.h"
 #include "util/catalog_scan.h"
 #include "util/setting_save.h"
-#include "util/user_code.h"
 
 #include "access/transam.h"
 #include "catalog/pg_constraint.h"
@@ -56,9 +55,10 @@ static bool is_built_in(Oid object)
 
 /* ---- functions ---- */
 
-static bool is_immutable_c_function(Oid function)
+/* Extensions declare functions immutable that read the session's state, or return random values. */
+static bool is_immutable_built_in(Oid function)
 {
-	return func_volatile(function) == PROVOLATILE_IMMUTABLE && !function_is_user_code(function);
+	return is_built_in(function) && func_volatile(function) == PROVOLATILE_IMMUTABLE;
 }
 
 static bool is_determined(Oid function, const List *arguments)
@@ -90,18 +90,18 @@ static bool is_determined(Oid function, const List *arguments)
 
 static bool is_replayable_call(Oid function, const List *arguments)
 {
-	return is_immutable_c_function(function) || is_determined(function, arguments);
+	return is_immutable_built_in(function) || is_determined(function, arguments);
 }
 
-static bool is_not_immutable_c_function(Oid function, void *context)
+static bool is_not_immutable_built_in(Oid function, void *context)
 {
-	return !is_immutable_c_function(function);
+	return !is_immutable_built_in(function);
 }
 
 /* Built-in input and output functions read only settings that the record contains. */
 static bool is_unreplayable_io_function(Oid function, void *context)
 {
-	return !is_built_in(function) && !is_immutable_c_function(function);
+	return !is_built_in(function);
 }
 
 /* ---- types ---- */
@@ -217,7 +217,7 @@ static bool is_replayable_node(Node *node)
 			return is_built_in(exprType(node));
 		case T_ScalarArrayOpExpr:
 		case T_RowCompareExpr:
-			return !check_functions_in_node(node, is_not_immutable_c_function, NULL);
+			return !check_functions_in_node(node, is_not_immutable_built_in, NULL);
 		case T_ArrayCoerceExpr:
 		case T_ArrayExpr:
 		case T_BoolExpr:
