@@ -174,6 +174,8 @@ def local_tables_need_a_local_origin(c):
         apply(connection, "0/10", "INSERT INTO mine VALUES (1)")
     equal([progress(c, 1, "shared"), progress(c, 1, "mine")], [None, "0/10"])
     fails("42704", progress, c, 2, "mine")
+    c.execute(1, "SET nodedb.scope = database; SELECT pg_replication_origin_create('old')")
+    fails("42704", progress, c, 2, "old")
     c.execute(1, "SET nodedb.replicate_ddl = off; DROP TABLE mine;"
                  " SELECT pg_replication_origin_drop('mine')")
 

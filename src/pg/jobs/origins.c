@@ -4,7 +4,7 @@
  * PostgreSQL stores an origin's progress in the local commit record, which other nodes do not get
  * and which a crash can lose. Here it is a row of nodedb.replication_origins in the database in
  * which the origin was created. Origins that PostgreSQL has created, as it does under
- * nodedb.replicate_ddl = off, stay node-local.
+ * nodedb.replicate_ddl = off and in scope `database`, stay node-local.
  *
  * Invariants:
  * 1. A transaction's changes and its origin's progress are committed together.
@@ -182,7 +182,7 @@ Datum origins_create(PG_FUNCTION_ARGS)
 {
 	char *name = cluster_origin_name(fcinfo);
 
-	if (name == NULL || !nodedb_replicate_ddl || is_keyword(name))
+	if (name == NULL || !nodedb_replicate_ddl || nodedb_scope != SCOPE_SERVER || is_keyword(name))
 		return pg_replication_origin_create(fcinfo);
 	(void) query_origin("INSERT INTO nodedb." TABLE_NAME " VALUES ($1, $2) RETURNING lsn", name,
 						&(XLogRecPtr){InvalidXLogRecPtr});
