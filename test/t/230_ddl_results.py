@@ -508,6 +508,11 @@ def an_index_with_other_keys_is_refused(c):
     for keys in ("(named(k))", "(k) WHERE named(k) = 'mine1'"):
         fails("42P17", migrate, c, "SET application_name = mine",
               "CREATE INDEX ON compared " + keys)
+    make(c, "CREATE FUNCTION process(int) RETURNS int IMMUTABLE LANGUAGE internal"
+         " AS 'pg_backend_pid'")
+    for command in ("CREATE UNIQUE INDEX ON compared (k, process(k))",
+                    "CREATE INDEX CONCURRENTLY ON compared (process(k))"):
+        fails("42P17", migrate, c, command)
     # The builds also index the old row versions, which must not count.
     migrate(c, "BEGIN; INSERT INTO compared VALUES (4); UPDATE compared SET k = -k",
             "CREATE INDEX ON compared (shifted(k)); COMMIT")

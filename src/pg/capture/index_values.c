@@ -112,10 +112,15 @@ static uint64 hash_definition(Relation index)
 	return hash | 1;
 }
 
+static bool is_session_bound(Oid function, void *context)
+{
+	return function_may_read_session(function);
+}
+
 bool index_values_find_user_code(Node *node, void *context)
 {
 	return node != NULL &&
-		   (IsA(node, CoerceToDomain) || check_functions_in_node(node, user_code_checker, NULL) ||
+		   (IsA(node, CoerceToDomain) || check_functions_in_node(node, is_session_bound, NULL) ||
 			expression_tree_walker(node, index_values_find_user_code, NULL));
 }
 

@@ -43,7 +43,10 @@ extern bool index_values_row_has_expressions(HeapTuple index_row);
  * or procedural function of an enum is taken to depend on the label.
  */
 extern bool index_values_depend_on_oids(Relation index);
-/* Whether it calls a function in SQL or a procedural language, or may do so in a domain's check. */
+/*
+ * Whether it calls a function in SQL or a procedural language, or may do so in a domain's check. An
+ * extension's C function counts too, unless it is PARALLEL SAFE.
+ */
 extern bool index_values_call_user_code(Relation index);
 /* The same for an analyzed expression, or a list of them. */
 extern bool index_values_find_user_code(Node *expression, void *context);

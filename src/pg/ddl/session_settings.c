@@ -37,7 +37,7 @@
 static bool has_user_code(FuncCandidateList candidate, bool is_operator)
 {
 	for (; candidate != NULL; candidate = candidate->next)
-		if (function_is_user_code(is_operator ? get_opcode(candidate->oid) : candidate->oid))
+		if (function_may_read_session(is_operator ? get_opcode(candidate->oid) : candidate->oid))
 			return true;
 	return false;
 }
@@ -116,9 +116,9 @@ static bool depends_on_user_code(Oid index)
 		Form_pg_depend on = (Form_pg_depend) GETSTRUCT(tuple);
 
 		if (on->refclassid == ProcedureRelationId)
-			found = function_is_user_code(on->refobjid);
+			found = function_may_read_session(on->refobjid);
 		else if (on->refclassid == OperatorRelationId)
-			found = function_is_user_code(get_opcode(on->refobjid));
+			found = function_may_read_session(get_opcode(on->refobjid));
 		else if (on->refclassid == TypeRelationId)
 			found = !replayable_checks(on->refobjid);
 	}

@@ -11,6 +11,7 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "nodes/params.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 /* Returns InvalidOid unless the function is user code. */
@@ -34,6 +35,17 @@ static inline Oid user_code_language(Oid function)
 static inline bool function_is_user_code(Oid function)
 {
 	return OidIsValid(user_code_language(function));
+}
+
+/* Whether it is neither built in nor PARALLEL SAFE. Even in C, it may then read its process's state. */
+static inline bool function_is_parallel_unsafe(Oid function)
+{
+	return function >= FirstNormalObjectId && func_parallel(function) != PROPARALLEL_SAFE;
+}
+
+static inline bool function_may_read_session(Oid function)
+{
+	return function_is_user_code(function) || function_is_parallel_unsafe(function);
 }
 
 /* Every function adds an error context. So do COPY, SPI and the protocol's messages with parameters. */

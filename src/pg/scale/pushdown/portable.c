@@ -15,6 +15,7 @@
 
 #include "capture/oid_hashes.h"
 #include "capture/writeset_internal.h"
+#include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
@@ -110,13 +111,12 @@ static bool depends_only_on_settings(Form_pg_proc function, bool is_operator)
 }
 
 /*
- * Only PARALLEL SAFE promises that a function works in another process. Some of orafce's are
- * immutable, but read the session's calendar. Operators are trusted, because indexes need them.
+ * Some of orafce's functions are immutable, but read the session's calendar. Operators are trusted,
+ * because indexes need them.
  */
-static bool may_use_session_state(Form_pg_proc function, const Node *call)
+static bool may_use_session_state(Oid function, const Node *call)
 {
-	return function->oid >= FirstUnpinnedObjectId && function->proparallel != PROPARALLEL_SAFE &&
-		   IsA(call, FuncExpr);
+	return IsA(call, FuncExpr) && function_is_parallel_unsafe(function);
 }
 
 static bool is_node_bound_function(Oid oid, void *node)
@@ -136,7 +136,7 @@ static bool is_node_bound_function(Oid oid, void *node)
 		(oid < FirstUnpinnedObjectId || function->prolang == ClanguageId ||
 		 function->prolang == INTERNALlanguageId) &&
 		!oid_hashes_in_function(oid) && !function->proretset && !function->prosecdef &&
-		!may_use_session_state(function, node) &&
+		!may_use_session_state(oid, node) &&
 		(function->provolatile == PROVOLATILE_IMMUTABLE ||
 		 depends_only_on_settings(function, IsA(node, OpExpr) || IsA(node, ScalarArrayOpExpr)));
 	is_in_library = function->prolang == ClanguageId;

@@ -479,7 +479,9 @@ static bool is_opaque(Oid function)
 {
 	Oid language = user_code_language(function);
 
-	return OidIsValid(language) && language != SQLlanguageId &&
+	if (!OidIsValid(language))
+		return function_is_parallel_unsafe(function);
+	return language != SQLlanguageId &&
 		   (language != get_language_oid("plpgsql", true) || !watch_plpgsql());
 }
 
