@@ -210,7 +210,7 @@ def the_coordinator_runs_a_join_that_a_replica_refuses(c):
     query = TENANT_JOIN.replace("t = 7", "t = 7 AND pg_temp.plus(task.n, kind.n) > 2")
     with Pair(c) as pair:
         pair.run("CREATE FUNCTION pg_temp.plus(int, int) RETURNS int IMMUTABLE STRICT"
-                 " LANGUAGE internal AS 'int4pl'")
+                 " PARALLEL SAFE LANGUAGE internal AS 'int4pl'")
         pair.run(query)
         assert "Runs On: this node" in pair.plan(query)
         # A setting that the replica rejects is found only after the snapshot was left to it.
