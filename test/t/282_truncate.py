@@ -423,6 +423,21 @@ def an_older_snapshot_sees_the_refreshed_rows(c):
 
 
 @test
+def a_repeated_truncation_reuses_its_files(c):
+    make(c, "CREATE TABLE staging (id int PRIMARY KEY, body text)",
+         "ALTER TABLE staging ALTER body SET STORAGE EXTERNAL", "INSERT INTO staging VALUES (0)")
+
+    def files():
+        return [int(c.value(node, "SELECT pg_relation_filenode('staging')")) for node in c]
+
+    before = files()
+    c.execute(1, "DO $$BEGIN FOR i IN 1..100 LOOP TRUNCATE staging;"
+              " INSERT INTO staging VALUES (i % 2, repeat(i::text, 1500)); END LOOP; END$$")
+    same_rows(c, "SELECT id, length(body) FROM staging WHERE id >= 0", [("0", "4500")])
+    equal([new - old < 100 for old, new in zip(before, files())], [True] * 3)
+
+
+@test
 def many_tables_are_emptied_before_the_commit(c):
     names = ["many%d" % i for i in range(12)]
     make(c, ";".join("CREATE TABLE %s AS SELECT 1 AS id" % name for name in names),

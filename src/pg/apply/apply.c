@@ -60,6 +60,7 @@ typedef struct ApplyBody
 	ApplyTable *inserting; /* has rows that wait */
 	ApplyTable *shown;	   /* what nodedb_show_applying() was told */
 	ApplyRechecks rechecks;
+	List *emptied;	 /* by any record so far */
 	List *truncated; /* by the last records, and not yet logged for logical decoding */
 	uint8 truncated_flags;
 	uint64 rows;
@@ -374,14 +375,16 @@ static void read_empty(ApplyBody *a, NdReader *r)
 	if (parent == NULL)
 	{
 		visits_before_emptying(relid);
-		truncate_replay(relid, flags);
+		truncate_replay(relid, flags, list_member_oid(a->emptied, relid));
 		apply_concurrently_refreshed = flags & EMPTY_CONCURRENTLY ? relid : InvalidOid;
 	}
-	if (flags & EMPTY_REFRESH)
-		return;
 	caller = MemoryContextSwitchTo(a->cx);
-	a->truncated = list_append_unique_oid(a->truncated, relid);
-	a->truncated_flags = flags;
+	a->emptied = list_append_unique_oid(a->emptied, relid);
+	if (!(flags & EMPTY_REFRESH))
+	{
+		a->truncated = list_append_unique_oid(a->truncated, relid);
+		a->truncated_flags = flags;
+	}
 	MemoryContextSwitchTo(caller);
 }
 

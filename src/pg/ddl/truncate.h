@@ -36,8 +36,11 @@ extern bool truncate_was_prepared(const EntryHeader *header);
 extern void truncate_replace_files(Oid relid);
 /* Delete all rows of a materialized view, so that its readers can continue. */
 extern void truncate_delete_rows(Oid relid);
-/* Replay a 'Z' record on a relation that the caller has locked and closed. */
-extern void truncate_replay(Oid relid, uint8 flags);
+/*
+ * Replay a 'Z' record on a relation that the caller has locked and closed. `is_repeated` says that
+ * the same transaction of the origin has emptied it before.
+ */
+extern void truncate_replay(Oid relid, uint8 flags, bool is_repeated);
 /* Show logical decoding one TRUNCATE of these relations. `flags` are those of their records. */
 extern void truncate_log(const List *relids, uint8 flags);
 

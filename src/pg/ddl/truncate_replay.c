@@ -16,34 +16,52 @@
 #include "access/xlog.h"
 #include "access/xloginsert.h"
 #include "catalog/index.h"
+#include "catalog/storage.h"
 #include "commands/matview.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/predicate.h"
 #include "utils/snapmgr.h"
 
+/*
+ * Each new file leaves a catalog row version that later lookups must pass, so a loop of truncations
+ * would take quadratic time. Truncating in place scans the buffer pool, so it is only worth it then.
+ */
+static void empty_file(Relation rel, bool is_repeated)
+{
+	if (is_repeated && rel->rd_newRelfilelocatorSubid == GetCurrentSubTransactionId())
+		RelationTruncate(rel, 0);
+	else
+		RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
+}
+
 /* REINDEX would inline and fold the functions of an index, and fail if one of them does. */
-void truncate_replace_files(Oid relid)
+static void empty_files(Oid relid, bool is_repeated)
 {
 	Relation rel = table_open(relid, AccessExclusiveLock);
 	ListCell *cell;
 
-	RelationSetNewRelfilenumber(rel, rel->rd_rel->relpersistence);
+	empty_file(rel, is_repeated);
 	foreach (cell, RelationGetIndexList(rel))
 	{
 		Relation index = index_open(lfirst_oid(cell), AccessExclusiveLock);
 
 		TransferPredicateLocksToHeapRelation(index);
-		RelationSetNewRelfilenumber(index, index->rd_rel->relpersistence);
+		empty_file(index, is_repeated);
 		index_build(rel, index, BuildDummyIndexInfo(index), true, false);
 		index_close(index, NoLock);
 	}
 	if (OidIsValid(rel->rd_rel->reltoastrelid))
-		truncate_replace_files(rel->rd_rel->reltoastrelid);
+		empty_files(rel->rd_rel->reltoastrelid, is_repeated);
 	if (rel->rd_rel->relkind != RELKIND_TOASTVALUE)
 		pgstat_count_truncate(rel);
 	table_close(rel, NoLock);
 	CommandCounterIncrement();
+}
+
+void truncate_replace_files(Oid relid)
+{
+	empty_files(relid, false);
 }
 
 void truncate_delete_rows(Oid relid)
@@ -65,7 +83,7 @@ void truncate_delete_rows(Oid relid)
 	CommandCounterIncrement();
 }
 
-void truncate_replay(Oid relid, uint8 flags)
+void truncate_replay(Oid relid, uint8 flags, bool is_repeated)
 {
 	bool is_populated = (flags & EMPTY_NO_DATA) == 0;
 	Relation rel;
@@ -73,7 +91,7 @@ void truncate_replay(Oid relid, uint8 flags)
 	if (flags & EMPTY_CONCURRENTLY)
 		truncate_delete_rows(relid);
 	else
-		truncate_replace_files(relid);
+		empty_files(relid, is_repeated);
 	rel = table_open(relid, NoLock);
 	if (rel->rd_rel->relkind == RELKIND_MATVIEW && RelationIsPopulated(rel) != is_populated)
 		SetMatViewPopulatedState(rel, is_populated);
