@@ -38,6 +38,7 @@
 #define RelidByRelfilenumber RelidByRelfilenode
 #define RelationSetNewRelfilenumber RelationSetNewRelfilenode
 #define RelationAssumeNewRelfilelocator RelationAssumeNewRelfilenode
+#define member_can_set_role is_member_of_role
 #define object_ownercheck(catalog, object, role) pg_owner_of_##catalog(object, role)
 #define pg_owner_of_RelationRelationId pg_class_ownercheck
 #define pg_owner_of_NamespaceRelationId pg_namespace_ownercheck

@@ -279,6 +279,35 @@ def a_check_is_not_repeated_for_a_new_type(c):
 
 
 @test
+def a_bound_in_create_schema_sees_that_schema_and_its_owner(c):
+    make(c, "CREATE ROLE lodger", "CREATE TABLE rooms (k text) PARTITION BY LIST (k)",
+         "ALTER TABLE rooms OWNER TO lodger",
+         "CREATE FUNCTION who() RETURNS text LANGUAGE sql AS $$SELECT 'by ' || current_user$$",
+         'CREATE SCHEMA "Flat" AUTHORIZATION lodger'
+         " CREATE TABLE room PARTITION OF rooms FOR VALUES IN (current_schema(), who())")
+    everywhere(c, "SELECT pg_get_expr(relpartbound, oid) FROM pg_class WHERE relname = 'room'",
+               "FOR VALUES IN ('Flat', 'by lodger')")
+    with c.connect(2) as session:
+        session.execute("SET SESSION AUTHORIZATION lodger")
+        fails("42501", session.execute, "CREATE SCHEMA other AUTHORIZATION postgres"
+              " CREATE TABLE room PARTITION OF rooms FOR VALUES IN (1 / length(ltrim(who(), who())))")
+
+
+@test
+def toast_options_are_checked_if_only_other_nodes_have_a_toast_table(c):
+    make(c, "CREATE TABLE slimmed (id int, body text)", "ALTER TABLE slimmed DROP body",
+         "VACUUM FULL slimmed")
+    c.stop(3)
+    c.execute(2, "VACUUM FULL slimmed")
+    try:
+        fails("22023", c.execute, 1, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = maybe)")
+        c.execute(1, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = off)")
+    finally:
+        c.start(3)
+    c.wait_ready()
+
+
+@test
 def bounds_are_constants(c):
     make(c, "CREATE TABLE listed (k int) PARTITION BY LIST (k)", "CREATE SEQUENCE bound START 100",
          "CREATE TABLE ranged (a int, b text) PARTITION BY RANGE (a, b)",

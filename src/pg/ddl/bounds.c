@@ -12,8 +12,13 @@
 #include "replayable.h"
 #include "results.h"
 
+#include "util/rights.h"
+
 #include "access/table.h"
+#include "access/xact.h"
+#include "catalog/dependency.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
@@ -154,11 +159,11 @@ static char *print_bound(const Bound *bound, Const *value)
 										 FORMAT_TYPE_TYPEMOD_GIVEN | FORMAT_TYPE_FORCE_QUALIFY));
 }
 
-void bounds_evaluate(DdlCommand *c)
+static void evaluate_bounds(DdlCommand *c, const List *bounds)
 {
 	ListCell *cell;
 
-	foreach (cell, find_bounds(c->stmt))
+	foreach (cell, bounds)
 	{
 		Node *expression = analyze_bound(lfirst(cell), c->source);
 		Const *value;
@@ -170,6 +175,50 @@ void bounds_evaluate(DdlCommand *c)
 		results_add_constant(c, RESULT_BOUND, psprintf("%d", foreach_current_index(cell)),
 							 print_bound(lfirst(cell), value));
 	}
+}
+
+/*
+ * The elements of CREATE SCHEMA run as the schema's owner, and with the schema first in the search
+ * path. An empty schema stands in for it here.
+ */
+static void evaluate_in_new_schema(DdlCommand *c, const List *bounds)
+{
+	const CreateSchemaStmt *stmt = castNode(CreateSchemaStmt, c->stmt);
+	Oid owner = stmt->authrole != NULL ? get_rolespec_oid(stmt->authrole, false) : GetUserId();
+	char *name = stmt->schemaname != NULL ? stmt->schemaname : GetUserNameFromId(owner, false);
+	ObjectAddress schema = {NamespaceRelationId};
+	Rights caller;
+
+	if (!member_can_set_role(GetUserId(), owner) || OidIsValid(get_namespace_oid(name, true)))
+		return; /* the command is going to fail */
+	schema.objectId = NamespaceCreate(name, owner, false);
+	CommandCounterIncrement();
+	caller =
+		rights_of_role(owner, psprintf("%s, %s", quote_identifier(name), namespace_search_path));
+	evaluate_bounds(c, bounds);
+	rights_back(&caller);
+	performDeletion(&schema, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
+	CommandCounterIncrement();
+}
+
+static bool has_computed_bound(const List *bounds)
+{
+	const ListCell *cell;
+
+	foreach (cell, bounds)
+		if (!IsA(*((const Bound *) lfirst(cell))->raw, A_Const))
+			return true;
+	return false;
+}
+
+void bounds_evaluate(DdlCommand *c)
+{
+	List *bounds = find_bounds(c->stmt);
+
+	if (IsA(c->stmt, CreateSchemaStmt) && has_computed_bound(bounds))
+		evaluate_in_new_schema(c, bounds);
+	else
+		evaluate_bounds(c, bounds);
 }
 
 void bounds_substitute(Node *stmt, const List *results)

@@ -11,6 +11,7 @@
 #include "state/applier/stuck.h"
 
 #include "access/htup_details.h"
+#include "access/reloptions.h"
 #include "access/tableam.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
@@ -82,6 +83,16 @@ check_access_method(const FormData_pg_class *form, const AlterTableCmd *cmd)
 				 errhint("Retry the transaction.")));
 }
 
+/* PostgreSQL checks them only if there is a TOAST table, which VACUUM FULL can drop on one node. */
+static void
+check_toast_options(List *options)
+{
+	static char *namespaces[] = HEAP_RELOPT_NAMESPACES;
+	Datum		array = transformRelOptions((Datum) 0, options, "toast", (void *) namespaces, false, false);
+
+	(void) heap_reloptions(RELKIND_TOASTVALUE, array, true);
+}
+
 void
 ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 {
@@ -110,6 +121,10 @@ ddl_refuse_alter_table(DdlCommand *c, AlterTableStmt *stmt, Oid relid)
 				/* With scope "server", unlogged.c and convert.c have dealt with the commands that would change the relation's scope. */
 				if (ours && (!unlogged_is_replicated() || (cmd->subtype == AT_SetUnLogged && c->scope == DDL_CLUSTER)))
 					refuse("SET LOGGED or UNLOGGED", "Set nodedb.scope to \"server\", which replicates unlogged tables and sequences.");
+				break;
+			case AT_SetRelOptions:
+				if (c->scope == DDL_CLUSTER)
+					check_toast_options((List *) cmd->def);
 				break;
 			case AT_SetTableSpace:
 				if (c->scope == DDL_CLUSTER && list_length(stmt->cmds) > 1)
