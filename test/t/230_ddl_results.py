@@ -290,21 +290,57 @@ def a_bound_in_create_schema_sees_that_schema_and_its_owner(c):
     with c.connect(2) as session:
         session.execute("SET SESSION AUTHORIZATION lodger")
         fails("42501", session.execute, "CREATE SCHEMA other AUTHORIZATION postgres"
-              " CREATE TABLE room PARTITION OF rooms FOR VALUES IN (1 / length(ltrim(who(), who())))")
+              " CREATE TABLE room PARTITION OF rooms"
+              " FOR VALUES IN (1 / length(ltrim(who(), who())))")
 
 
 @test
 def toast_options_are_checked_if_only_other_nodes_have_a_toast_table(c):
     make(c, "CREATE TABLE slimmed (id int, body text)", "ALTER TABLE slimmed DROP body",
-         "VACUUM FULL slimmed")
+         "ALTER TABLE slimmed ADD r float8 DEFAULT random()")
     c.stop(3)
-    c.execute(2, "VACUUM FULL slimmed")
+    c.execute(2, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = off)")
     try:
-        fails("22023", c.execute, 1, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = maybe)")
-        c.execute(1, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = off)")
+        error = fails("22023", c.execute, 1,
+                      "ALTER TABLE slimmed SET (toast.autovacuum_enabled = maybe)")
+        assert "failed on node" not in str(error)
     finally:
         c.start(3)
     c.wait_ready()
+    make(c, "DROP TABLE slimmed")
+
+
+@test
+def a_rewrite_on_one_node_keeps_the_toast_table(c):
+    """Elsewhere the first value stays toasted, which leaves room for a second one."""
+    noise = "(SELECT string_agg(md5((%d * g)::text), '') FROM generate_series(1, 150) g)"
+    make(c, "CREATE TABLE flat (id int PRIMARY KEY, a text, b text)",
+         "INSERT INTO flat VALUES (1, %s)" % (noise % 1),
+         "ALTER TABLE flat ALTER a SET STORAGE PLAIN, ALTER b SET STORAGE PLAIN",
+         "CREATE MATERIALIZED VIEW flat_view AS SELECT 'a'::text AS a",
+         "ALTER MATERIALIZED VIEW flat_view ALTER a SET STORAGE PLAIN",
+         "REFRESH MATERIALIZED VIEW flat_view")
+    c.execute(2, "VACUUM FULL flat")
+    c.execute(3, "CLUSTER flat USING flat_pkey")
+    everywhere(c, "SELECT bool_and(reltoastrelid <> 0) FROM pg_class"
+               " WHERE relname IN ('flat', 'flat_view')", "t")
+    c.execute(1, "UPDATE flat SET b = " + noise % -1)
+    everywhere(c, "SELECT length(a || b) FROM flat", "9600")
+    make(c, "DROP TABLE flat")
+
+
+@test
+def a_type_change_keeps_the_order_of_statistics_objects(c):
+    make(c, "CREATE TABLE tallied (a int, b int)",
+         "CREATE STATISTICS older (mcv) ON a, b FROM tallied",
+         "CREATE STATISTICS newer (ndistinct) ON a, b FROM tallied")
+    # As after a VACUUM on that node, the older object's dependencies come later in the catalog.
+    local(c, 2, "SET nodedb.replicate_ddl = off; WITH gone AS (DELETE FROM pg_depend WHERE objid ="
+          " (SELECT oid FROM pg_statistic_ext WHERE stxname = 'older') RETURNING *)"
+          " INSERT INTO pg_depend TABLE gone")
+    make(c, "ALTER TABLE tallied ALTER b TYPE bigint",
+         "CREATE TABLE retallied (LIKE tallied INCLUDING ALL)")
+    same_schema(c)
 
 
 @test

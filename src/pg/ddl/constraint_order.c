@@ -5,7 +5,8 @@
  * ALTER COLUMN TYPE follows the physical order of pg_depend, and a new partition of a referenced
  * table follows that of pg_constraint. Both depend on when each node has vacuumed. The order decides
  * which foreign key's action fires first, and whether generated names collide. So the rows are stored
- * again in the order of the constraints' creation, which all nodes share.
+ * again in the order of the constraints' creation, which all nodes share. The same goes for statistics
+ * objects, whose order decides the names that CREATE TABLE ... LIKE generates.
  *
  * Invariant: only the positions of rows change, and only under locks that the command takes anyway.
  */
@@ -21,6 +22,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_statistic_ext.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -75,9 +77,13 @@ static List *find_dependencies(Oid relid, const char *column)
 	HeapTuple row;
 
 	while ((row = systable_getnext(scan)) != NULL)
-		if (((Form_pg_depend) GETSTRUCT(row))->classid == ConstraintRelationId &&
-			((Form_pg_depend) GETSTRUCT(row))->refobjsubid == number)
+	{
+		const FormData_pg_depend *form = (Form_pg_depend) GETSTRUCT(row);
+
+		if ((form->classid == ConstraintRelationId || form->classid == StatisticExtRelationId) &&
+			form->refobjsubid == number)
 			rows = lappend(rows, heap_copytuple(row));
+	}
 	catalog_scan_end(scan);
 	return rows;
 }

@@ -10,16 +10,19 @@
  */
 #include "direct_heap.h"
 #include "dispatch.h"
+#include "scope.h"
 #include "tableam.h"
 #include "state/member/conversion.h"
 #include "state/replica/cluster_snapshot.h"
 
+#include "ddl/ddl.h"
 #include "ddl/index_digest.h"
 #include "ddl/index_unshared.h"
 #include "state/replica/held_rows.h"
 #include "state/applier/index_aside.h"
 #include "state/applier/index_notes.h"
 
+#include "util/process_mode.h"
 #include "util/relcache_callbacks.h"
 
 #include "access/parallel.h"
@@ -54,6 +57,20 @@ static void swap_again(Datum arg, Oid relid)
 static Oid relation_toast_am(Relation rel)
 {
 	return HEAP_TABLE_AM_OID;
+}
+
+/*
+ * VACUUM FULL, CLUSTER and REFRESH rewrite a table on one node. They keep its TOAST table, because the other nodes may still have toasted
+ * values, and a row that fits in a page there must fit here too (apply/apply_fit.h).
+ */
+static bool relation_needs_toast_table(Relation rel)
+{
+	Oid			original = rel->rd_rel->relrewrite;
+	FormData_pg_class form;
+
+	return tableam_heap->relation_needs_toast_table(rel) ||
+		(OidIsValid(original) && !apply_active && !ddl_is_running() && ddl_relation_scope(original) == DDL_CLUSTER &&
+		 nodedb_pg_class(original, &form) && OidIsValid(form.reltoastrelid));
 }
 
 /* The files of a table that is about to be copied again may still hold outdated rows. */
@@ -179,6 +196,7 @@ Datum nodedb_tableam_handler(PG_FUNCTION_ARGS)
 		routine.index_fetch_begin = tableam_index_fetch_begin;
 		routine.index_fetch_tuple = tableam_index_fetch_tuple;
 		routine.tuple_fetch_row_version = tableam_tuple_fetch_row_version;
+		routine.relation_needs_toast_table = relation_needs_toast_table;
 		routine.relation_toast_am = relation_toast_am;
 		routine.index_build_range_scan = index_build_range_scan;
 		routine.index_validate_scan = index_validate_scan;
