@@ -205,6 +205,14 @@ TAKING = (
 )
 
 
+@test
+def a_script_can_validate_all_constraints(c):
+    c.execute(1, "DO $$DECLARE r record; BEGIN FOR r IN SELECT conrelid::regclass AS t, conname"
+                 " FROM pg_constraint WHERE contype IN ('c', 'f') AND conrelid <> 0 LOOP EXECUTE"
+                 " format('ALTER TABLE %s VALIDATE CONSTRAINT %I', r.t, r.conname);"
+                 " END LOOP; END$$")
+
+
 @needs(plain_dump_is_restored_on_every_node)
 @test
 def what_a_member_needs_is_kept(c):

@@ -86,7 +86,7 @@ static void protect_relation(RangeVar *name)
 		raise_protected(psprintf("relation nodedb.%s", name->relname));
 }
 
-/* Changing a table's storage or owner is harmless. */
+/* Changing the storage or the owner is harmless, and so is a validation. */
 static bool changes_contents(AlterTableStmt *stmt)
 {
 	ListCell *lc;
@@ -101,6 +101,7 @@ static bool changes_contents(AlterTableStmt *stmt)
 			case AT_SetStatistics:
 			case AT_ClusterOn:
 			case AT_DropCluster:
+			case AT_ValidateConstraint:
 				break;
 			default:
 				return true;
