@@ -182,7 +182,7 @@ def only_rows_of_nodes_that_have_left_are_removed(c):
 
 @test
 def table_of_an_extension_is_replicated(c):
-	"""Its first rows are the script's, on every node; later ones come through the log."""
+	"""All nodes have the script's rows, and later ones."""
 	try:
 		with open(SHARE + OWN + ".control", "w") as file:
 			file.write("default_version = '2'\nrelocatable = true\n")

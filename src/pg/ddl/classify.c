@@ -1005,6 +1005,9 @@ classify_extension(DdlCommand *c)
 	c->scope = DDL_CLUSTER;
 	if (OidIsValid(extension))
 		add_tables_of_extension(c, extension);
+	/* A reserved sequence could get no new lease, not even for the script. */
+	if (OidIsValid(extension) && IsA(c->stmt, AlterExtensionStmt))
+		c->relations = list_difference_oid(c->relations, ddl_extension_relations(extension, RELKIND_SEQUENCE));
 	c->text = ddl_extension_text(c->stmt);
 }
 

@@ -53,6 +53,10 @@ typedef struct DdlCommand
 	List	   *changed_columns;	/* names of their columns that may get new values */
 	List	   *added_columns;	/* names of the new ones */
 
+	/* extension_rows.c */
+	List	   *script_changed; /* oids of relations whose rows its script has changed */
+	List	   *script_locked;	/* likewise, locked */
+
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */
 	List	   *constants;		/* those among them that the origin uses too */
@@ -129,6 +133,8 @@ extern bool ddl_is_extension(Node *stmt);
 /* ---- extension_tables.c: the tables of an extension are distributed on all nodes, or on none ---- */
 /* The access method of what ALTER EXTENSION makes; NULL: that of the session. */
 extern const char *ddl_extension_method(Node *stmt);
+/* The OIDs of the extension's permanent relations of this kind. */
+extern List *ddl_extension_relations(Oid extension, char relkind);
 /* After its script ran, on every node. */
 extern void ddl_extension_made(Node *stmt);
 /* Before CREATE EXTENSION IF NOT EXISTS, on every node: one that was made by hand, with local tables, goes; ereports if these were used. */
@@ -179,6 +185,8 @@ pg_noreturn extern void ddl_refuse_mixed(const char *what);
 extern void ddl_rewrite_look(DdlCommand *c);
 /* Raise an error if an analyzed expression uses a node-local object. */
 extern void ddl_refuse_local_objects(Node *expression);
+/* After it ran: the cluster continues the new sequences with which PostgreSQL has filled a column. */
+extern void ddl_adopt_new_sequences(DdlCommand *c);
 /* For a command with c->rewritten, after it ran. */
 extern void ddl_rewrite_finish(DdlCommand *c);
 /* Record that replicas empty these tables, and gather their remote rows. Call this before the command's record. */
@@ -227,6 +235,8 @@ extern void ddl_matview_finish(Node *stmt);
 /* ---- touched.c: what a running command touches ---- */
 extern DdlCommand *ddl_touched_begin(DdlCommand *c);	/* returns the outer one, for ddl_touched_end() */
 extern void ddl_touched_end(DdlCommand *outer);
+/* The replicated command that runs at its origin, or NULL. */
+extern DdlCommand *ddl_running_command(void);
 /* After it ran: keys of new names, refusal of what depends on local objects, the record of generated names, labels. */
 extern void ddl_touched_finish(DdlCommand *c);
 

@@ -7,7 +7,7 @@
  *
  * Invariants:
  * 1. The version travels by name: what is the default may differ from node to node. Extensions that CASCADE adds take the default, which must be the same everywhere.
- * 2. What a script changes in tables is not captured (tableam_captures()): every node's script does the same. Its event triggers fire at the origin only, and are replicated (extension_script.c).
+ * 2. What a script changes in tables is not captured, but those tables are shipped after it (extension_rows.c). Its event triggers fire at the origin only, and are replicated (extension_script.c).
  * 3. nodedb itself is updated in the same way. Its files may be there before its library runs (a package is installed, the server not restarted yet), so each node
  *    tells of the library that runs as well: as an extension of that name.
  * 4. A node where an administrator has made the extension before (nodedb.replicate_ddl = off) leaves it as it is.

@@ -25,6 +25,7 @@
 #include "commands/extension.h"
 #include "commands/seclabel.h"
 #include "placement.h"
+#include "sequence/sequence.h"
 #include "state/member/runner.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
@@ -34,8 +35,7 @@
 
 #define LABEL_OWN_TABLES "tables of each node"
 
-/* Return the OIDs of the extension's permanent relations of this kind. */
-static List *relations_of(Oid extension, char relkind)
+List *ddl_extension_relations(Oid extension, char relkind)
 {
 	List *found = NIL;
 	SysScanDesc scan = catalog_scan_dependents(ExtensionRelationId, extension);
@@ -56,7 +56,7 @@ static List *relations_of(Oid extension, char relkind)
 
 static List *local_tables_of(Oid extension)
 {
-	List *tables = relations_of(extension, RELKIND_RELATION);
+	List *tables = ddl_extension_relations(extension, RELKIND_RELATION);
 	ListCell *lc;
 
 	foreach (lc, tables)
@@ -108,13 +108,16 @@ void ddl_extension_made(Node *stmt)
 				 errdetail("A job is listed and runs only on the node where it was scheduled, and "
 						   "does not run while that node is down."),
 				 errhint("See docs/extensions.md for jobs that survive the loss of a node.")));
-	foreach (lc, relations_of(extension.objectId, RELKIND_SEQUENCE))
+	foreach (lc, ddl_extension_relations(extension.objectId, RELKIND_SEQUENCE))
 	{
 		ObjectAddress sequence;
 
 		ObjectAddressSet(sequence, RelationRelationId, lfirst_oid(lc));
-		if (ddl_object_scope(&sequence) == DDL_CLUSTER)
-			ddl_mark_local(&sequence);
+		if (ddl_object_scope(&sequence) != DDL_CLUSTER)
+			continue;
+		if (!apply_active)
+			sequence_make_local(sequence.objectId);
+		ddl_mark_local(&sequence);
 	}
 	CommandCounterIncrement();
 }

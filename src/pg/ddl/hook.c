@@ -23,6 +23,7 @@
 #include "ddl/database/database_hook.h"
 #include "ddl_internal.h"
 #include "event_triggers.h"
+#include "extension_rows.h"
 #include "extension_script.h"
 #include "extension_update.h"
 #include "folding.h"
@@ -300,6 +301,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 		validate_postponed_keys(c);
 	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
+	extension_rows_ship(c);
 	ddl_touched_finish(c);
 	confined_note_command(c);
 	index_digest_record(c);

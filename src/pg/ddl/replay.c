@@ -13,6 +13,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
+#include "extension_rows.h"
 #include "extension_script.h"
 #include "folding.h"
 #include "gather.h"
@@ -225,6 +226,7 @@ run_command(void *arg)
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)
 		renames_lock_for_replay((RenameStmt *) pstmt->utilityStmt);
+	extension_rows_before_replay(pstmt->utilityStmt);
 	runs_script = ddl_is_extension(pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
 	((Command *) arg)->planned = pstmt;

@@ -656,8 +656,8 @@ ddl_rewrite_check(Oid relid)
 
 /* ---- behind it ---- */
 
-static void
-finish_created(DdlCommand *c)
+void
+ddl_adopt_new_sequences(DdlCommand *c)
 {
 	ListCell   *lc;
 
@@ -707,7 +707,7 @@ ddl_rewrite_ship(List *relids)
 void
 ddl_rewrite_finish(DdlCommand *c)
 {
-	finish_created(c);
+	ddl_adopt_new_sequences(c);
 	ddl_rewrite_ship(c->rewritten);
 }
 

@@ -11,18 +11,17 @@
 #include "row_access.h"
 
 #include "event_triggers.h"
+#include "extension_rows.h"
 #include "gather.h"
 #include "index_digest.h"
 #include "trust_keys.h"
 
 #include "hooks.h"
-#include "placement.h"
 #include "scale/remote/remote.h"
 #include "state/replica/replicas.h"
 #include "util/process_mode.h"
 
 #include "commands/extension.h"
-#include "utils/lsyscache.h"
 
 static RowAccess *current; /* NULL while remote tables have their real rows */
 
@@ -98,15 +97,7 @@ static void check_script_query(const PlannedStmt *plan)
 	ListCell *cell;
 
 	foreach (cell, plan->relationOids)
-		if (nodedb_relid_is_distributed(lfirst_oid(cell)) &&
-			placement_group(lfirst_oid(cell)) != PLACEMENT_DEFAULT)
-			ereport(ERROR,
-					(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-					 errmsg("an extension script cannot use table \"%s\"",
-							get_rel_name(lfirst_oid(cell))),
-					 errdetail("The script runs on every node, but only some nodes have the "
-							   "table's rows."),
-					 errhint("Move the table to data group 1 with nodedb.place_table() first.")));
+		extension_rows_check_group(lfirst_oid(cell));
 }
 
 /* ---- hooks ---- */

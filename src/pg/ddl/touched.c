@@ -171,6 +171,12 @@ ddl_is_running(void)
 	return current != NULL && current->scope == DDL_CLUSTER;
 }
 
+DdlCommand *
+ddl_running_command(void)
+{
+	return ddl_is_running() ? current : NULL;
+}
+
 /* ---- when the command is done ---- */
 
 pg_noreturn static void

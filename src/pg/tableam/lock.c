@@ -8,6 +8,8 @@
 
 #include "access/xact.h"
 #include "catalog/pg_class.h"
+#include "commands/extension.h"
+#include "ddl/extension_rows.h"
 #include "locks/rows.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
@@ -83,7 +85,8 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 		copied = ExecFetchSlotHeapTuple(slot, false, NULL)->t_self;
 		tid = &copied;
 	}
-	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT)
+	if (apply_active || rel->rd_rel->relkind != RELKIND_RELATION || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT ||
+		(creating_extension && !extension_rows_note(rel, false)))
 		return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 	requested = *tid;
 	needed = needed_mode(rel, tid, slot, mode);

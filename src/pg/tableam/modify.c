@@ -16,6 +16,7 @@
 #include "state/member/damage.h"
 #include "state/member/disk_space.h"
 #include "ddl/ddl.h"
+#include "ddl/extension_rows.h"
 #include "locks/rows.h"
 #include "scale/keys/keys.h"
 #include "session/session.h"
@@ -29,8 +30,9 @@
 bool tableam_captures(Relation rel)
 {
 	/* The script of an extension runs on every node. */
-	if (creating_extension || rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || rel->rd_rel->relkind != RELKIND_RELATION ||
-		is_transient_table(rel))
+	if (creating_extension && !extension_rows_note(rel, true))
+		return false;
+	if (rel->rd_rel->relpersistence != RELPERSISTENCE_PERMANENT || rel->rd_rel->relkind != RELKIND_RELATION || is_transient_table(rel))
 		return false;
 	if (apply_active)
 	{

@@ -1,0 +1,147 @@
+#!/usr/bin/env python3
+"""All nodes have the rows and sequence values that an extension's script has made on its origin."""
+import contextlib
+from pathlib import Path
+
+from harness import equal, fails, fixture, main, same_everywhere, setup, test
+from scenario import Session, make, same_schema, wait_until_blocked
+import replicas
+
+setup(nodes=3, factor=1, init_options="data_groups => 2")
+
+NAME = "nodedb_test_rows"
+UPDATE = f"ALTER EXTENSION {NAME} UPDATE TO '2'"
+
+
+@fixture
+def placement(c):
+    replicas.place(c, 2, [2])
+
+
+@contextlib.contextmanager
+def extension(c, script, update="", node=1):
+    share = Path(c.value(1, "SELECT setting FROM pg_config WHERE name = 'SHAREDIR'"))
+    files = {".control": "default_version = '1'", "--1.sql": script, "--1--2.sql": update}
+    try:
+        for suffix, text in files.items():
+            (share / "extension" / (NAME + suffix)).write_text(text)
+        c.execute(node, "CREATE EXTENSION " + NAME)
+        yield
+        c.execute(3, f"DROP EXTENSION {NAME} CASCADE")
+        everywhere(c, "SELECT count(*) FROM nodedb.sequences WHERE schema = 'public'", "0")
+        same_schema(c)
+    finally:
+        for suffix in files:
+            (share / "extension" / (NAME + suffix)).unlink()
+
+
+def everywhere(c, query, expected):
+    equal([c.value(node, query) for node in c], [expected] * 3, query)
+
+
+@test
+def volatile_values_are_those_of_the_origin(c):
+    with extension(c, """
+            CREATE TABLE parent (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), n int);
+            CREATE TABLE child (id uuid REFERENCES parent, at timestamptz DEFAULT clock_timestamp());
+            INSERT INTO parent (n) VALUES (1), (2); INSERT INTO child SELECT id FROM parent;
+            CREATE TABLE drawn AS SELECT random(); ALTER TABLE child RENAME TO kid;
+            CREATE MATERIALIZED VIEW seen AS SELECT random()""", "REFRESH MATERIALIZED VIEW seen"):
+        same_everywhere(c, "parent", "kid", "drawn", "seen")
+        c.execute(2, "UPDATE parent SET n = n + 1; DELETE FROM kid; " + UPDATE)
+        everywhere(c, "SELECT sum(n) FROM parent", "5")
+        same_everywhere(c, "seen")
+
+
+@test
+def sequences_continue_after_the_script(c):
+    for node in c:
+        with extension(c, """
+                CREATE TABLE job (id serial PRIMARY KEY, tag int GENERATED ALWAYS AS IDENTITY);
+                INSERT INTO job DEFAULT VALUES; CREATE TABLE unused (id serial PRIMARY KEY);
+                CREATE SEQUENCE placed; SELECT setval('placed', 100);
+                CREATE SEQUENCE gone; SELECT nextval('gone')""", """
+                INSERT INTO job DEFAULT VALUES; INSERT INTO unused DEFAULT VALUES; DROP SEQUENCE gone;
+                ALTER SEQUENCE placed RENAME TO moved; ALTER TABLE job ADD n serial""", node):
+            equal(c.value(2, "SELECT nextval('placed')"), "101")
+            equal(c.execute(3, "INSERT INTO job DEFAULT VALUES RETURNING *"), [("2", "2")])
+            c.execute(node, UPDATE + "; INSERT INTO unused DEFAULT VALUES")
+            c.execute(2, "INSERT INTO job DEFAULT VALUES")
+            everywhere(c, "SELECT array_agg(job ORDER BY id) FROM job",
+                       '{"(1,1,1)","(2,2,2)","(3,3,3)","(4,4,4)"}')
+            everywhere(c, "SELECT array_agg(id ORDER BY id) FROM unused", "{1,2}")
+            equal(c.value(3, "SELECT nextval('moved')"), "102")
+
+
+@test
+def triggers_and_cascades_reach_all_nodes(c):
+    with extension(c, """
+            CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE log (id int);
+            CREATE TABLE child (id int REFERENCES parent ON DELETE CASCADE);
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN INSERT INTO log VALUES (NEW.id); RETURN NEW; END';
+            CREATE TRIGGER note AFTER INSERT ON parent FOR EACH ROW EXECUTE FUNCTION note();
+            INSERT INTO parent VALUES (1), (2); INSERT INTO child TABLE parent""",
+                   "DELETE FROM parent WHERE id = 1"):
+        c.execute(2, UPDATE)
+        everywhere(c, "SELECT (SELECT sum(id) FROM log) || ' ' || sum(id) FROM child", "3 2")
+
+
+@test
+def new_columns_have_the_values_of_the_origin(c):
+    with extension(c, "CREATE TABLE a (id int); CREATE TABLE b (id int); CREATE TABLE kept (id int)",
+                   "ALTER TABLE a ADD r float8 DEFAULT random(); ALTER TABLE kept ADD n int DEFAULT 1;"
+                   " ALTER TABLE b ADD port int DEFAULT current_setting('port')::int"):
+        make(c, *(f"INSERT INTO {table} VALUES (1)" for table in ("a", "b", "kept")))
+        c.execute(2, UPDATE)
+        same_everywhere(c, "a", "b")
+        equal(c.value(3, "SELECT ctid FROM kept"), "(0,1)", "a constant default ships no rows")
+
+
+@test
+def an_older_snapshot_keeps_its_rows(c):
+    with extension(c, "CREATE TABLE a (id int); INSERT INTO a VALUES (1); CREATE TABLE b ()",
+                   "INSERT INTO a VALUES (2)"), c.connect(2) as reader:
+        reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE b")
+        c.execute(1, UPDATE)
+        equal(reader.execute("TABLE a"), [("1",)])
+        reader.execute("COMMIT")
+
+
+@test
+def a_script_waits_for_the_writers_of_an_applications_table(c):
+    make(c, "CREATE TABLE mine (id int PRIMARY KEY, r float8)")
+    with extension(c, "", "INSERT INTO public.mine VALUES (1, random())"):
+        with Session(c, 2) as writer, Session(c, 1) as updater:
+            writer.execute("BEGIN; INSERT INTO mine VALUES (2)")
+            updater.start(UPDATE)
+            wait_until_blocked(c, updater, writer)
+            writer.execute("COMMIT")
+            equal(updater.end(), "ok")
+        everywhere(c, "SELECT sum(id) FROM mine", "3")
+        same_everywhere(c, "mine")
+
+
+@test
+def a_node_that_was_down_gets_the_same_rows(c):
+    with extension(c, "CREATE TABLE job (id serial PRIMARY KEY, r float8 DEFAULT random())",
+                   "INSERT INTO job (r) SELECT random() FROM generate_series(1, 3)"):
+        c.stop(3)
+        c.execute(1, "INSERT INTO job (r) SELECT 0 FROM generate_series(1, 500)")
+        c.execute(2, UPDATE)
+        c.start(3)
+        c.wait_ready()
+        everywhere(c, "SELECT count(*) FROM job", "503")
+        same_everywhere(c, "job")
+        assert "duplicate key" not in c.log(3)
+
+
+@test
+def a_script_cannot_fill_a_column_outside_group_1(c):
+    with extension(c, "CREATE TABLE far (id int)", "ALTER TABLE far ADD r float8 DEFAULT random()"):
+        make(c, "INSERT INTO far VALUES (1)", "SELECT nodedb.place_table('far', 2)")
+        for node in 1, 2:
+            fails("0A000", c.execute, node, UPDATE)
+
+
+main()
