@@ -167,6 +167,19 @@ def pg_upgrade_fails_its_check_until_the_server_has_left(_):
         c.leave_broken("the server has left the cluster")
 
 
+@test
+def a_session_keeps_its_advisory_lock_when_the_server_leaves(_):
+    with Cluster(nodes=1, scope="server") as c, c.connect(1) as session:
+        session.execute("CREATE TABLE t (id int); SELECT pg_advisory_lock(7)")
+        c.execute(1, "SELECT nodedb.leave_cluster()")
+        session.execute("BEGIN; INSERT INTO t VALUES (1); COMMIT")
+        equal(c.value(1, "SELECT pg_try_advisory_lock(7)"), "f")
+        equal(session.value("SELECT pg_advisory_unlock(7)"), "t")
+        equal(c.value(1, "SELECT pg_try_advisory_lock(7)"), "t")
+        session.execute("DISCARD ALL")
+        c.leave_broken("the server has left the cluster")
+
+
 @long_test
 def sessions_keep_their_last_sequence_values(_):
     last = "SELECT lastval(), currval('t_id_seq')"

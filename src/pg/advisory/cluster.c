@@ -17,6 +17,7 @@
  */
 #include "advisory_internal.h"
 
+#include "state/member/adoption_state.h"
 #include "state/commit/lock_sessions.h"
 #include "state/member/databases.h"
 #include "locks/waiting.h"
@@ -331,6 +332,8 @@ Release cluster_give_back(EntryKey *locks, uint32 n, bool others, bool wait)
 {
 	volatile Release result = RELEASE_PENDING;
 
+	if (adoption_has_left())
+		return RELEASE_DONE; /* the locks have ended with the log */
 	PG_TRY();
 	{
 		EntryKind kind = others ? ENTRY_RESERVE : ENTRY_CANCEL;

@@ -21,6 +21,7 @@
 #include "session/conflict.h"
 #include "session/read.h"
 #include "state/commit/lock_sessions.h"
+#include "state/member/adoption_state.h"
 #include "transaction_end.h"
 #include "util/cancel_signal.h"
 #include "util/hash_table.h"
@@ -333,7 +334,8 @@ static bool get_commit_locks(EntryLocks *locks)
  */
 static bool has_lost_session_locks(void)
 {
-	if (held_count() == 0)
+	/* On a server that has left its cluster, the local locks are all that counts. */
+	if (held_count() == 0 || adoption_has_left())
 		return false;
 	if (IsTransactionBlock())
 		read_know(NODE_LOCK_GROUP);
