@@ -15,6 +15,7 @@ from damage import behind_its_back
 from scenario import local, make, metric, release, stop_applier, stopped
 from stuck import (SECONDS, alone, discard, mislay, of_clients, put_back, saved_changes, status,
                    wait_quarantined, wait_stuck)
+from workers import paused
 
 setup(nodes=3, conf=["nodedb.election_timeout = 400", "nodedb.mend_wait = 0",
                      "nodedb.auto_rebuild = on"])
@@ -86,10 +87,12 @@ def what_most_nodes_cannot_apply_stands(c):
     with c.connect(3) as session:
         # Release 0.6 needed 4 election timeouts to void the entry.
         wait_for_retries(c, 3, 7)
-        c.execute(1, "INSERT INTO other VALUES (1)")
         equal(rows(c, 1, "most"), "1")
         assert "has diverged" not in c.log(2) + c.log(3), "a majority is not rebuilt automatically"
-        equal([row[3:] for row in of_clients(session.execute(PREVIEW))],
+        with paused(c, 3, "raft worker"):  # the preview must wait for this commit
+            c.execute(1, "INSERT INTO other VALUES (1)")
+            session.send(PREVIEW)
+        equal([row[3:] for row in of_clients(session.result(SECONDS))],
               [("f", "t", "INSERT public.most ($1 = \\x01000000)"),
                ("t", "t", "INSERT public.other (id = '1')")])
         c.servers[2].configure("nodedb.auto_rebuild = off")

@@ -9,8 +9,11 @@
 #include "state/member/databases.h"
 #include "replay.h"
 #include "state/replica/replica_status.h"
+#include "state/commit/read_index.h"
 #include "state/commit/voided.h"
 #include "util/hash_table.h"
+#include "util/latch_sleep.h"
+#include "util/monotonic.h"
 
 #include <sys/stat.h>
 
@@ -23,6 +26,7 @@
 #include "utils/timestamp.h"
 
 #define BATCH_PARTS 1024
+#define COMMIT_POLL_MS 5
 
 /* The search for what one decision voids. */
 typedef struct LostSearch
@@ -266,6 +270,17 @@ static List *search_group(const LostSearch *search, HTAB *txns, NdGroupId group,
 	return covered;
 }
 
+/* Returns 0 if this node has no log of the group. */
+static uint64 commit_index(NdGroupId group)
+{
+	uint64 commit;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	commit = replica_status_has_log(group) ? nodedb_groups[group].status.raft.commit : 0;
+	LWLockRelease(nodedb_shared->status_lock);
+	return commit;
+}
+
 /*
  * Find the parts that have no tickets yet, because the ring of tickets is full. `delivered` is from
  * before search_tickets(), so that no entry is missed by both.
@@ -279,14 +294,8 @@ static void search_log(LostSearch *search, const uint64 *delivered, uint32 group
 	for (int i = 0; i < list_length(search->parts); i++)
 		logged_txn(txns, ((LostPart *) list_nth(search->parts, i))->txn)->has_ticket = true;
 	for (NdGroupId group = 1; group < group_count; group++)
-	{
-		uint64 commit;
-
-		LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-		commit = replica_status_has_log(group) ? nodedb_groups[group].status.raft.commit : 0;
-		LWLockRelease(nodedb_shared->status_lock);
-		covered = list_concat(covered, search_group(search, txns, group, delivered[group], commit));
-	}
+		covered = list_concat(
+			covered, search_group(search, txns, group, delivered[group], commit_index(group)));
 	for (int i = 0; i < list_length(covered); i++)
 	{
 		const LoggedTxn *logged = list_nth(covered, i);
@@ -475,6 +484,24 @@ static bool was_listed(const Strike *strike)
 
 /* ---- the administrator's call ---- */
 
+/* Wait until this node's log has the group's acknowledged commits, if a majority can name them. */
+static void await_commits(NdGroupId group)
+{
+	uint64 end_ms = monotonic_ms() + nodedb_commit_timeout;
+	uint64 *indexes = palloc0((group + 1) * sizeof(uint64));
+	ReadIndexRequest request;
+	ReadIndexState state;
+	uint32 ends;
+
+	read_index_ask(&request, group + 1, false, bms_make_singleton((int) group));
+	do
+	{
+		latch_sleep(COMMIT_POLL_MS, PG_WAIT_EXTENSION);
+		state = read_index_poll(&request, group + 1, indexes, &ends);
+	} while (state != READ_INDEX_FAILED && monotonic_ms() < end_ms &&
+			 (state != READ_INDEX_DONE || commit_index(group) < indexes[group]));
+}
+
 List *lost_changes_list(const StuckSubject *subject, char **path)
 {
 	Strike *strikes = palloc(subject->n_parts * sizeof(Strike));
@@ -488,6 +515,9 @@ List *lost_changes_list(const StuckSubject *subject, char **path)
 							  .number = PG_UINT32_MAX,
 							  .index = subject->parts[i].index,
 							  .alone = subject->alone};
+	for (uint32 i = 0; i < subject->n_parts; i++)
+		if (commit_index(subject->parts[i].group) != 0)
+			await_commits(subject->parts[i].group);
 	for (NdGroupId group = 0; group < group_count; group++)
 		delivered[group] = pg_atomic_read_u64(&nodedb_groups[group].delivered);
 	pg_read_barrier();
