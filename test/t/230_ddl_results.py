@@ -9,6 +9,7 @@ from pathlib import Path
 
 from harness import (equal, fails, fixture, long_test, main, needs, poll, same_everywhere, setup,
                      test)
+from postgres import MAJOR
 from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
                       stopped, wait_until_blocked)
 
@@ -329,6 +330,17 @@ def a_rewrite_on_one_node_keeps_the_toast_table(c):
     make(c, "DROP TABLE flat")
 
 
+if MAJOR < 16:  # later versions refuse the command
+    @test
+    def a_table_becomes_a_view_after_a_vacuum_on_one_node(c):
+        make(c, "CREATE TABLE shell (id int PRIMARY KEY REFERENCES shell)",
+             "CREATE TABLE husk () INHERITS (shell)", "DROP TABLE husk",
+             "ALTER TABLE shell DROP CONSTRAINT shell_pkey CASCADE")
+        c.execute(1, "VACUUM ANALYZE shell")
+        make(c, 'CREATE RULE "_RETURN" AS ON SELECT TO shell DO INSTEAD SELECT 7 AS id')
+        everywhere(c, "SELECT id FROM shell", "7")
+
+
 @test
 def a_type_change_keeps_the_order_of_statistics_objects(c):
     make(c, "CREATE TABLE tallied (a int, b int)",
@@ -622,7 +634,11 @@ def cluster_marks_its_index_on_all_nodes(c):
             "CREATE EVENT TRIGGER forbid ON ddl_command_end EXECUTE FUNCTION forbid()",
             "CLUSTER sorted USING sorted_pkey", "DROP EVENT TRIGGER forbid")
     everywhere(c, marked, "sorted_pkey")
-    migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; ROLLBACK")
+    migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; ROLLBACK",
+            "CREATE MATERIALIZED VIEW unfilled AS TABLE sorted WITH NO DATA",
+            "CREATE INDEX ON unfilled (a)", "CLUSTER unfilled USING unfilled_a_idx")
+    everywhere(c, marked, "sorted_pkey")
+    migrate(c, "DROP MATERIALIZED VIEW unfilled")
     everywhere(c, marked, "sorted_pkey")
     migrate(c, "BEGIN; CLUSTER sorted USING sorted_b_key; COMMIT")
     everywhere(c, marked, "sorted_b_key")

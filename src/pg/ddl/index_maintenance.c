@@ -442,10 +442,13 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 	Oid table = RangeVarGetRelid(stmt->relation, NoLock, true);
 	Oid named = get_relname_relid(stmt->indexname, get_rel_namespace(table));
 	bool has_changed = false;
+	FormData_pg_class form;
 	ListCell *cell;
 
+	/* PostgreSQL skips a materialized view without data. */
 	if (!OidIsValid(named) || IndexGetRelation(named, true) != table ||
-		!object_ownercheck(RelationRelationId, table, GetUserId()))
+		!object_ownercheck(RelationRelationId, table, GetUserId()) ||
+		!nodedb_pg_class(table, &form) || !form.relispopulated)
 		return;
 	foreach (cell, find_all_inheritors(named, NoLock, NULL))
 	{

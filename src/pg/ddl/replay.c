@@ -41,6 +41,7 @@
 #include "sharded.h"
 #include "trust_checks.h"
 #include "type_oids.h"
+#include "view_rule.h"
 
 #include "access/htup_details.h"
 #include "access/parallel.h"
@@ -131,6 +132,9 @@ make_local(Node *stmt)
 			((DropStmt *) stmt)->concurrent = false;
 			ddl_schemas_drop((DropStmt *) stmt);
 			return ((DropStmt *) stmt)->objects != NIL;
+		case T_RuleStmt:
+			view_rule_before_replay((RuleStmt *) stmt);
+			break;
 		case T_SecLabelStmt:
 			ddl_placement_lock((SecLabelStmt *) stmt);
 			break;
