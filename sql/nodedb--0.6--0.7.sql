@@ -242,10 +242,10 @@ SELECT t.oid, min(l.objoid), min(partattrs[0])
 FROM pg_partitioned_table JOIN pg_class t ON t.oid = partrelid AND partstrat = 'h'
 	 JOIN pg_inherits ON inhparent = t.oid JOIN pg_class s ON s.oid = inhrelid
 	 LEFT JOIN pg_class toast ON toast.oid = s.reltoastrelid
-	 LEFT JOIN pg_seclabel l ON l.objoid = s.oid
+	 LEFT JOIN pg_seclabel l ON (l.objoid, l.classoid) = (s.oid, s.tableoid)
 WHERE only_table IN (0, t.oid)
 GROUP BY t.oid
-HAVING bool_and((l.classoid, l.objsubid, l.provider) = (s.tableoid, 0, 'nodedb'))
+HAVING bool_and((l.objsubid, l.provider) = (0, 'nodedb'))
    AND count(DISTINCT (
 	s.relnamespace, s.relowner, s.reltablespace, s.reloptions, toast.reloptions, s.relreplident,
 	ARRAY(SELECT unnest(coalesce(s.relacl, acldefault('r', s.relowner)))::text ORDER BY 1),

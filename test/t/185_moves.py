@@ -74,7 +74,7 @@ def loading_table(c, node):
     return local(c, node, "SELECT relation::regclass FROM pg_locks"
                  " JOIN pg_stat_activity USING (pid)"
                  " WHERE backend_type = 'nodedb replica mover' AND mode = 'RowExclusiveLock'"
-                 " AND relation::regclass::text = ANY ($1)", "{%s}" % ",".join(TABLES))
+                 " AND relation::regclass::text = ANY ($1)", "{%s,last}" % ",".join(TABLES))
 
 
 def run_until_loading(c, node, event, table):
@@ -195,6 +195,20 @@ def move_concurrently_with_writers(c):
         replicas.move(c, GROUP, leaving, target)
         writers.wait_for_commits(10)
     check_replicas(c)
+
+
+@test
+def a_dump_during_a_move_hides_the_shards(c):
+    make(c, "CREATE TABLE spread (id int PRIMARY KEY)",
+         "SELECT nodedb.create_distributed_table('spread', 'id', shards => 6)",
+         "CREATE TABLE last (id int)", place_in_group("last"))
+    leaving, _, target = next_move(c)
+    with moving(c, leaving, target, "move-loaded"):
+        run_until_loading(c, target, "move-loaded", "last")
+        dump = subprocess.run(["pg_dump", "--schema-only", c.dsn(target)], text=True,
+                              capture_output=True, check=True).stdout
+        assert "CREATE TABLE public.spread " in dump and "PARTITION" not in dump, dump
+    make(c, "DROP TABLE spread, last")
 
 
 @long_test
