@@ -121,6 +121,26 @@ def leader_takes_one_round_and_validates_at_commit(c):
 
 
 @test
+def a_wait_for_the_schema_does_not_replace_the_first_round(c):
+    """Schema changes are in group 1, so a lagging node asks for that group in order to read far."""
+    with c.connect(FOLLOWER) as session:
+        session.execute(AT_LEVEL + "; BEGIN")
+        with paused(c, FOLLOWER, "applier") as resume:
+            c.execute(LEADER, "COMMENT ON TABLE done IS 'changed'")
+            session.send(READ_FAR)
+            wait_until_waiting(c, FOLLOWER, session)
+            resume()
+            session.result()
+        c.wait_ready()
+        with paused(c, FOLLOWER, "applier") as resume:
+            new = increment(c, LEADER)
+            session.send(READ)
+            wait_until_waiting(c, FOLLOWER, session)
+            resume()
+            equal(session.result(), [(new,)])
+
+
+@test
 def deferred_read_waits_for_the_applier(c):
     # Until the leader has committed the follower's entry, even the planted bug takes a round.
     attempt = "ROLLBACK TO s; SET LOCAL statement_timeout = 200; " + READ

@@ -88,6 +88,7 @@ extern void read_rounds_note(NdGroupId group, uint64 index, bool is_new);
 extern void read_rounds_notice_lock_waits(void);
 /* Whether the transaction has taken a round for the group, even one that has expired. */
 extern bool read_rounds_has_round(NdGroupId group);
+extern void read_rounds_forget(NdGroupId group);
 /* Whether the transaction has taken a round for each of these groups that still counts. */
 extern bool read_rounds_cover(const ReadGroups *groups);
 /* Stop counting the rounds of earlier client messages, as read_rounds_expire() does for all. */

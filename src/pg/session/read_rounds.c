@@ -88,6 +88,12 @@ void read_rounds_note(NdGroupId group, uint64 index, bool is_new)
 	taken[group].expired = !is_new; /* a lock wait may have followed its request */
 }
 
+void read_rounds_forget(NdGroupId group)
+{
+	if (has_rounds())
+		taken[group].index = 0;
+}
+
 bool read_rounds_has_round(NdGroupId group)
 {
 	return has_rounds() && taken[group].index != 0;

@@ -92,8 +92,12 @@ void read_schema_accept(void)
 static bool await_changes(bool lets_go)
 {
 	const ReadGroups one = {.some = bms_make_singleton(PLACEMENT_DEFAULT)};
+	bool had_round = read_rounds_has_round(PLACEMENT_DEFAULT);
 	bool is_done = read_wait(&one, lets_go) != READ_IN_THE_WAY;
 
+	/* The transaction's first read from that group may come much later. */
+	if (!had_round)
+		read_rounds_forget(PLACEMENT_DEFAULT);
 	read_schema_accept();
 	waited_message = GetCurrentStatementStartTimestamp();
 	return is_done;
