@@ -135,7 +135,7 @@ def local_data_needs_a_command_with_a_factor(_):
 @test
 def local_objects_of_replicated_tables_survive(_):
     local = ("index public.mine_keep", "policy mine_policy on public.kept",
-             "trigger mine_tg on public.kept", "index public.mine_item in database shop")
+             "index public.mine_item in database shop")
 
     def count_local():
         return c.value(3, "SELECT count(*) FROM (SELECT relname FROM pg_class UNION ALL"
@@ -162,9 +162,12 @@ def local_objects_of_replicated_tables_survive(_):
 
         miss(c, CASES["script"][1])
         c.start(3)
+        wait_status(c, "runs code that fails", "trigger mine_tg", "discard_own => true")
+        stuck.alone(c, 3, "DROP TRIGGER mine_tg ON kept")
+        c.restart(3)
         names = ", ".join(local)
         wait_status(c, "runs code that fails", "renamed them: %s." % names, "nodedb.rebuild()")
-        equal(count_local(), "3")
+        equal(count_local(), "2")
         c.execute(3, "SELECT nodedb.rebuild()", consistency="local")
         wait_repaired(c)
         equal(count_local(), "0")

@@ -9,7 +9,7 @@
  * Invariants:
  * 1. A refusal lists everything that was found, or says how much it has omitted.
  * 2. The check runs before the first file is requested, and again before the copy is sealed.
- * 3. Nothing marks an index, a trigger or a similar object of a replicated table as node-local. Only
+ * 3. Nothing marks an index, a policy or a similar object of a replicated table as node-local. Only
  *    a comparison with the prepared copy finds those, together with the objects that other nodes
  *    have dropped or renamed since. It causes a refusal or a warning (`keeps_objects` in copy.h).
  */
