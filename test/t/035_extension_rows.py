@@ -43,7 +43,8 @@ def everywhere(c, query, expected):
 def volatile_values_are_those_of_the_origin(c):
     with extension(c, """
             CREATE TABLE parent (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), n int);
-            CREATE TABLE child (id uuid REFERENCES parent, at timestamptz DEFAULT clock_timestamp());
+            CREATE TABLE child (id uuid REFERENCES parent,
+                                at timestamptz DEFAULT clock_timestamp());
             INSERT INTO parent (n) VALUES (1), (2); INSERT INTO child SELECT id FROM parent;
             CREATE TABLE drawn AS SELECT random(); ALTER TABLE child RENAME TO kid;
             CREATE MATERIALIZED VIEW seen AS SELECT random()""", "REFRESH MATERIALIZED VIEW seen"):
@@ -61,7 +62,8 @@ def sequences_continue_after_the_script(c):
                 INSERT INTO job DEFAULT VALUES; CREATE TABLE unused (id serial PRIMARY KEY);
                 CREATE SEQUENCE placed; SELECT setval('placed', 100);
                 CREATE SEQUENCE gone; SELECT nextval('gone')""", """
-                INSERT INTO job DEFAULT VALUES; INSERT INTO unused DEFAULT VALUES; DROP SEQUENCE gone;
+                INSERT INTO job DEFAULT VALUES; INSERT INTO unused DEFAULT VALUES;
+                DROP SEQUENCE gone;
                 ALTER SEQUENCE placed RENAME TO moved; ALTER TABLE job ADD n serial""", node):
             equal(c.value(2, "SELECT nextval('placed')"), "101")
             equal(c.execute(3, "INSERT INTO job DEFAULT VALUES RETURNING *"), [("2", "2")])
@@ -88,9 +90,102 @@ def triggers_and_cascades_reach_all_nodes(c):
 
 
 @test
+def later_statements_see_what_triggers_and_rules_have_done(c):
+    with extension(c, """
+            CREATE TABLE parent (id int PRIMARY KEY, slug text NOT NULL);
+            CREATE TABLE child (id int REFERENCES parent ON UPDATE CASCADE);
+            CREATE TABLE kept (id int); CREATE TABLE routed (id int); CREATE TABLE log (id int);
+            CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN NEW.slug = NEW.id; RETURN NEW; END';
+            CREATE TRIGGER fill BEFORE INSERT ON parent FOR EACH ROW EXECUTE FUNCTION fill();
+            CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+                AS 'BEGIN INSERT INTO public.log VALUES (NEW.id); RETURN NEW; END';
+            CREATE CONSTRAINT TRIGGER note AFTER INSERT ON parent INITIALLY DEFERRED
+                FOR EACH ROW EXECUTE FUNCTION note();
+            CREATE RULE route AS ON INSERT TO routed DO INSTEAD INSERT INTO child VALUES (NEW.id);
+            INSERT INTO parent VALUES (1); INSERT INTO routed VALUES (1)""", """
+            SET session_replication_role = replica; INSERT INTO routed VALUES (5);
+            RESET session_replication_role;
+            UPDATE parent SET id = 10; DELETE FROM kept WHERE id NOT IN (TABLE child)"""):
+        make(c, "INSERT INTO kept VALUES (10)")
+        c.execute(2, UPDATE)
+        everywhere(c, "SELECT concat_ws(' ', (TABLE kept), (TABLE routed), (TABLE log))", "10 5 1")
+
+
+@test
+def definitions_get_the_sequence_values_of_the_origin(c):
+    with extension(c, "CREATE TABLE kind (id serial PRIMARY KEY); CREATE TABLE item (id int);"
+                   " CREATE TABLE tag (id int GENERATED ALWAYS AS IDENTITY)", """
+            DO $$DECLARE tag int; BEGIN
+                EXECUTE format('ALTER TABLE item ADD own int DEFAULT %s', currval('kind_id_seq'));
+                INSERT INTO kind SELECT FROM generate_series(1, 200);
+                INSERT INTO tag DEFAULT VALUES RETURNING id INTO tag;
+                EXECUTE format('ALTER TABLE item ADD kind int DEFAULT %s, ADD tag int DEFAULT %s',
+                               nextval('kind_id_seq'), tag * 10 + lastval() / 100);
+            END$$"""):
+        make(c, "INSERT INTO item VALUES (0); INSERT INTO tag DEFAULT VALUES")
+        c.execute(2, "INSERT INTO kind DEFAULT VALUES; " + UPDATE)
+        everywhere(c, "SELECT item FROM item", "(0,1,202,22)")
+        everywhere(c, "SELECT ctid FROM kind WHERE id = 1", "(0,1)")  # equal rows are not replaced
+
+
+@test
+def a_definition_with_a_random_value_is_refused(c):
+    with extension(c, "CREATE TABLE a (id int)", "DO $$BEGIN EXECUTE"
+                   " format('ALTER TABLE a ADD r float8 DEFAULT %s', random()); END$$"):
+        assert "differently" in str(fails("55000", c.execute, 1, UPDATE))
+
+
+@test
+def a_change_on_another_node_only_is_refused(c):
+    with extension(c, "CREATE UNLOGGED TABLE own (id int); CREATE TABLE a (id int)",
+                   "INSERT INTO a TABLE own"):
+        c.execute(2, "INSERT INTO own VALUES (1)")
+        c.execute(3, "INSERT INTO own VALUES (2)")
+        assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
+        c.execute(2, UPDATE)
+        everywhere(c, "SELECT sum(id) FROM a", "1")
+
+
+@test
+def a_subscriber_is_not_sent_rows_twice(c):
+    with extension(c, "CREATE TABLE a (id serial, r float8); CREATE TABLE b (r float8)",
+                   "INSERT INTO a DEFAULT VALUES; INSERT INTO b VALUES (random())"):
+        make(c, "INSERT INTO a DEFAULT VALUES", "CREATE PUBLICATION feed FOR TABLE a, b")
+        assert '"b"' in str(fails("0A000", c.execute, 1, UPDATE))
+        make(c, "ALTER TABLE b REPLICA IDENTITY FULL", UPDATE, "DROP PUBLICATION feed")
+        same_everywhere(c, "a", "b")
+
+
+@test
+def a_script_cannot_change_large_objects(c):
+    with extension(c, "", "SELECT lo_from_bytea(0, 'abc')"):
+        fails("0A000", c.execute, 1, UPDATE)
+        everywhere(c, "SELECT count(*) FROM pg_largeobject_metadata", "0")
+
+
+@test
+def writers_wait_for_an_update_before_it_writes(c):
+    with extension(c, "CREATE TABLE a (id int PRIMARY KEY, n serial)",
+                   "SELECT pg_advisory_xact_lock_shared(1); INSERT INTO a VALUES (1)"):
+        with Session(c, 3) as gate, Session(c, 1) as updater, Session(c, 2) as writer:
+            gate.execute("SELECT pg_advisory_lock(1)")
+            updater.start(UPDATE)
+            wait_until_blocked(c, updater, gate)
+            writer.start("BEGIN; INSERT INTO a VALUES (2); COMMIT")
+            wait_until_blocked(c, writer, updater)
+            equal(gate.execute("TABLE a"), [], "readers continue")
+            gate.execute("SELECT pg_advisory_unlock(1)")
+            equal((updater.end(), writer.end()), ("ok", "ok"))
+        everywhere(c, "SELECT sum(id) FROM a", "3")
+
+
+@test
 def new_columns_have_the_values_of_the_origin(c):
-    with extension(c, "CREATE TABLE a (id int); CREATE TABLE b (id int); CREATE TABLE kept (id int)",
-                   "ALTER TABLE a ADD r float8 DEFAULT random(); ALTER TABLE kept ADD n int DEFAULT 1;"
+    with extension(c, "CREATE TABLE a (id int); CREATE TABLE b (id int);"
+                   " CREATE TABLE kept (id int)",
+                   "ALTER TABLE a ADD r float8 DEFAULT random();"
+                   " ALTER TABLE kept ADD n int DEFAULT 1;"
                    " ALTER TABLE b ADD port int DEFAULT current_setting('port')::int"):
         make(c, *(f"INSERT INTO {table} VALUES (1)" for table in ("a", "b", "kept")))
         c.execute(2, UPDATE)

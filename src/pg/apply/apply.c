@@ -23,6 +23,7 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "ddl/ddl.h"
+#include "ddl/extension_rows.h"
 #include "ddl/truncate.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -372,7 +373,7 @@ static void read_empty(ApplyBody *a, NdReader *r)
 				: RangeVarGetRelid(makeRangeVar(table->schema, table->name, -1), mode, true);
 	if (!OidIsValid(relid))
 		apply_damaged(table, parent != NULL ? "its parent does not exist" : "it does not exist");
-	if (parent == NULL)
+	if (parent == NULL && !extension_rows_are_here(relid))
 	{
 		visits_before_emptying(relid);
 		truncate_replay(relid, flags, list_member_oid(a->emptied, relid));

@@ -56,6 +56,7 @@ typedef struct DdlCommand
 	/* extension_rows.c */
 	List	   *script_changed; /* oids of relations whose rows its script has changed */
 	List	   *script_locked;	/* likewise, locked */
+	bool		script_is_volatile; /* it may have put a value into a definition that only this node has */
 
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */
@@ -129,6 +130,8 @@ extern void ddl_extension_check(Node *stmt);
 /* Is it an update of nodedb to a version that this node has left behind? */
 extern bool ddl_extension_is_newer(AlterExtensionStmt *stmt);
 extern bool ddl_is_extension(Node *stmt);
+/* The same, for an extension other than nodedb. */
+extern bool ddl_is_other_extension(Node *stmt);
 
 /* ---- extension_tables.c: the tables of an extension are distributed on all nodes, or on none ---- */
 /* The access method of what ALTER EXTENSION makes; NULL: that of the session. */
@@ -250,7 +253,8 @@ typedef enum DdlRecordKind
 	DDL_RECORD_NAMED = 5,		/* from here on all writers name the values of these indexes: for each its name, and { "", its definition } */
 	DDL_RECORD_CHOSEN = 6,		/* the names of the objects that the command before made: for each its description and its name (names.c) */
 	DDL_RECORD_DIGESTS = 7,		/* indexes that it built: for each its qualified name and the digest of its keys (index_digest.c) */
-	DDL_RECORD_SCRIPT_END = 8	/* no pairs: the last command with RESULT_SCRIPT has ended (extension_script.c) */
+	DDL_RECORD_SCRIPT_END = 8,	/* the last command with RESULT_SCRIPT has ended (extension_script.c); the pairs are its sequence values */
+	DDL_RECORD_SCRIPT_TABLES = 9	/* the tables whose rows follow that: for each its qualified name and digest (extension_rows.c) */
 } DdlRecordKind;
 
 typedef struct DdlRecord

@@ -1,8 +1,11 @@
 /*
- * extension_queries.c: keeps roles and databases unchanged once an extension's script asks for them.
+ * extension_queries.c: watches an extension's script for questions that another node could answer
+ * differently.
  *
  * Every node runs the script, and a node that was down runs it after all that committed while the
- * command was open. A script that tests whether a role exists must get the origin's answer there.
+ * command was open. A script that tests whether a role exists must get the origin's answer there,
+ * so a key keeps roles and databases unchanged. If a script calls a function such as random(), the
+ * nodes compare its definitions before the commit (definitions.c).
  *
  * Invariants:
  * 1. Only a script that asks takes the key. Most scripts do not, and a client may well create one of
@@ -11,6 +14,7 @@
  *    A cached plan reserves it at the query's start.
  */
 #include "ddl.h"
+#include "ddl_internal.h"
 #include "reserve.h"
 #include "schema_keys.h"
 
@@ -19,9 +23,13 @@
 
 #include "access/transam.h"
 #include "catalog/catalog.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 static bool is_in_script_at_origin(void)
 {
@@ -59,16 +67,27 @@ void extension_queries_executor_start(QueryDesc *query, const ExecutorCall *call
 	executor_next(query, call);
 }
 
+/* Sequence functions return bigint, and replicas get their values. */
+static bool may_differ_between_nodes(Oid function)
+{
+	Oid language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
+
+	return (language == INTERNALlanguageId || language == ClanguageId) &&
+		   func_volatile(function) == PROVOLATILE_VOLATILE &&
+		   get_func_rettype(function) != VOIDOID && get_func_rettype(function) != INT8OID;
+}
+
 /* Functions such as to_regrole() and has_table_privilege() read the caches, which have no hook. */
 void extension_queries_object_access(ObjectAccessType access, Oid catalog, Oid object, int subid,
 									 void *arg)
 {
 	const char *name;
 
-	if (access != OAT_FUNCTION_EXECUTE || !is_in_script_at_origin() ||
-		object >= FirstNormalObjectId)
+	if (access != OAT_FUNCTION_EXECUTE || !is_in_script_at_origin())
 		return;
-	name = get_func_name(object);
+	if (may_differ_between_nodes(object) && ddl_is_other_extension(ddl_running_command()->stmt))
+		ddl_running_command()->script_is_volatile = true;
+	name = object < FirstNormalObjectId ? get_func_name(object) : NULL;
 	if (name != NULL && (strstr(name, "role") != NULL || strstr(name, "_privilege") != NULL))
 		reserve_shared_catalogs();
 }

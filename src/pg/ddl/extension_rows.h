@@ -9,6 +9,7 @@
 #include "nodes/nodes.h"
 
 struct DdlCommand;
+struct DdlRecord;
 
 /*
  * For the table access method, while a script runs: it changes or locks a row of this relation.
@@ -19,7 +20,15 @@ extern bool extension_rows_note(Relation rel, bool changes);
 extern void extension_rows_check_group(Oid relid);
 /* At the origin, after CREATE EXTENSION or ALTER EXTENSION has run. */
 extern void extension_rows_ship(struct DdlCommand *c);
-/* On a replica, before it runs such a command. */
-extern void extension_rows_before_replay(Node *stmt);
+
+/* ---- on a replica ---- */
+
+/* Call `run` for any command. A script gets the triggers and rules that it had at its origin. */
+extern void extension_rows_replay(Node *stmt, const List *results, void (*run)(void *arg),
+								  void *arg);
+/* Apply a SCRIPT_TABLES record. */
+extern void extension_rows_compare(const struct DdlRecord *r);
+/* Whether the table's rows are being shipped, and this node's script has left the same ones. */
+extern bool extension_rows_are_here(Oid relid);
 
 #endif

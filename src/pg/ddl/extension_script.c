@@ -28,6 +28,7 @@
 
 #include "capture/writeset.h"
 #include "hooks.h"
+#include "sequence/script_values.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "util/function_calls.h"
@@ -57,6 +58,7 @@ typedef struct Script
 {
 	bool has_result; /* RESULT_SCRIPT */
 	uint64 step;
+	ScriptValues *values; /* NULL in a branch */
 
 	/* At the origin. */
 	MemoryContext context;
@@ -75,6 +77,7 @@ static struct
 {
 	int depth; /* a trigger of the extension's command itself can create another extension */
 	List *interleaved;
+	const DdlRecord *end;
 } ahead;
 
 static uint64 step_of(const List *results)
@@ -94,6 +97,7 @@ static void run_with(Script *script, bool is_interleaved, void (*run)(void *arg)
 	bool outer_records = binary_upgrade_record_init_privs;
 
 	current = script;
+	script_values = script->values;
 	binary_upgrade_record_init_privs = is_interleaved;
 	PG_TRY();
 	{
@@ -102,6 +106,7 @@ static void run_with(Script *script, bool is_interleaved, void (*run)(void *arg)
 	PG_FINALLY();
 	{
 		current = outer;
+		script_values = outer != NULL ? outer->values : NULL;
 		binary_upgrade_record_init_privs = outer_records;
 	}
 	PG_END_TRY();
@@ -145,7 +150,6 @@ Datum script_wrap_call(WatchedCall *call)
 
 	if (!script_wants_call(call->function) || !CALLED_AS_EVENT_TRIGGER(call->fcinfo))
 		return function_calls_continue(call);
-	/* The trigger is marked ENABLE ALWAYS or ENABLE REPLICA. */
 	if (apply_active)
 		return (Datum) 0;
 	body_len = writeset_body_len();
@@ -212,7 +216,8 @@ void script_describe(DdlCommand *c)
 						errmsg("nested %s is not supported",
 							   GetCommandTagName(CreateCommandTag(c->stmt)))));
 	if (ddl_is_extension(c->stmt) && cluster_runs_0_7())
-		results_add(c, RESULT_SCRIPT, "", "");
+		results_add(c, RESULT_SCRIPT, "",
+					pstrdup(GetConfigOption("session_replication_role", false, false)));
 	if (is_in_script && current->has_result && changes_only_attributes(c->stmt) && !must_be_late(c))
 		results_add(c, RESULT_SCRIPT_STEP, "", psprintf(UINT64_FORMAT, current->trigger_step));
 }
@@ -234,6 +239,8 @@ static void add_objects(ObjectAddresses **set, const List *objects)
 static void finish_script(const Script *script, const DdlCommand *c, uint64 trigger_bytes)
 {
 	const ListCell *cell;
+	List *keys;
+	List *texts;
 
 	foreach (cell, script->late_named != NULL ? c->dropped : NIL)
 		if (((const ObjectAddress *) lfirst(cell))->objectSubId == 0 &&
@@ -253,7 +260,8 @@ static void finish_script(const Script *script, const DdlCommand *c, uint64 trig
 				 errmsg("event triggers changed more than %d MB during an extension's script",
 						TRIGGER_BYTES_MAX / (1024 * 1024)),
 				 errhint("Disable the event triggers for this command.")));
-	ddl_record_names(DDL_RECORD_SCRIPT_END, NIL, NIL);
+	script_values_list(script->values, &keys, &texts);
+	ddl_record_names(DDL_RECORD_SCRIPT_END, keys, texts);
 }
 
 void script_run_command(DdlCommand *c, void (*run)(void *arg), void *arg)
@@ -261,6 +269,7 @@ void script_run_command(DdlCommand *c, void (*run)(void *arg), void *arg)
 	if (ddl_is_extension(c->stmt))
 	{
 		Script script = {.has_result = results_contain(c->results, RESULT_SCRIPT),
+						 .values = script_values_create(),
 						 .context = CurrentMemoryContext};
 		uint64 body_len = writeset_body_len();
 
@@ -293,6 +302,8 @@ bool ddl_look_ahead(const char *data, Size len, bool is_first)
 	ddl_record_decode(data, len, r);
 	if (ahead.depth == 1 && step_of(r->results) != 0)
 		ahead.interleaved = lappend(ahead.interleaved, r);
+	if (ahead.depth == 1 && r->kind == DDL_RECORD_SCRIPT_END)
+		ahead.end = r;
 	ahead.depth += results_contain(r->results, RESULT_SCRIPT) - (r->kind == DDL_RECORD_SCRIPT_END);
 	return ahead.depth > 0;
 }
@@ -369,8 +380,14 @@ void script_replay_command(const List *results, void (*run)(void *arg), void *ar
 {
 	if (results_contain(results, RESULT_SCRIPT))
 	{
-		Script script = {.pending = ddl_in_branch ? NIL : ahead.interleaved};
+		Script script = {0};
 
+		if (!ddl_in_branch && ahead.end != NULL)
+		{
+			script.pending = ahead.interleaved;
+			script.values =
+				script_values_parse(ahead.end->n_pairs, ahead.end->keys, ahead.end->values);
+		}
 		run_with(&script, false, run, arg);
 		run_with(&script, false, run_all_pending, NULL);
 	}

@@ -40,7 +40,7 @@
 #define FORMAT 1
 #define FORMAT_2 2				/* EMPTIED, UNIQUE */
 #define FORMAT_3 3				/* NAMED */
-#define FORMAT_RESULTS 7		/* a command's results, CHOSEN, DIGESTS, SCRIPT_END */
+#define FORMAT_RESULTS 7		/* a command's results, CHOSEN, DIGESTS, SCRIPT_END, SCRIPT_TABLES */
 StaticAssertDecl(WIRE_SCHEMA_FORMAT == 7, "members tell each other which they read");
 #define PAIRS_MAX 100000
 
@@ -306,7 +306,7 @@ ddl_record_decode(const char *data, Size len, DdlRecord *out)
 				 errmsg("replicated command comes from a newer version of nodedb"),
 				 errhint("Upgrade nodedb on this node.")));
 	out->kind = nd_read_u8(&r);
-	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_SCRIPT_END)
+	if (format < FORMAT || out->kind < DDL_RECORD_COMMAND || out->kind > DDL_RECORD_SCRIPT_TABLES)
 		malformed();
 	if (out->kind == DDL_RECORD_COMMAND)
 	{

@@ -230,7 +230,6 @@ run_command(void *arg)
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)
 		renames_lock_for_replay((RenameStmt *) pstmt->utilityStmt);
-	extension_rows_before_replay(pstmt->utilityStmt);
 	runs_script = ddl_is_extension(pstmt->utilityStmt);
 	has_rows = ddl_matview_begin(pstmt->utilityStmt);
 	((Command *) arg)->planned = pstmt;
@@ -258,9 +257,17 @@ run_command(void *arg)
 }
 
 static void
+run_with_triggers(void *arg)
+{
+	const Command *command = arg;
+
+	extension_rows_replay(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_command, arg);
+}
+
+static void
 run_with_digests(void *arg)
 {
-	index_digest_run(((Command *) arg)->results, run_command, arg);
+	index_digest_run(((Command *) arg)->results, run_with_triggers, arg);
 }
 
 static void
@@ -419,8 +426,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 		set_times(xact_time, statement_time);
 	}
 	PG_END_TRY();
-	AtEOXact_GUC(true, level);
-	/* What a script SETs stays set behind it. */
+	AtEOXact_GUC(!ddl_is_extension(stmt), level);	/* what a script SETs would stay set */
 	(void) set_config_option("search_path", RIGHTS_OWN_PATH, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, 0, false);
 }
 
@@ -559,6 +565,11 @@ ddl_apply(const char *data, Size len)
 	schema_version_will_change();
 	if (r.kind == DDL_RECORD_SCRIPT_END)
 		return;
+	if (r.kind == DDL_RECORD_SCRIPT_TABLES)
+	{
+		extension_rows_compare(&r);
+		return;
+	}
 	/* No local object can make these two fail. */
 	if (r.kind == DDL_RECORD_CHOSEN)
 	{

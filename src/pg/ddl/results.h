@@ -21,7 +21,7 @@ typedef enum DdlResultKind
 	RESULT_USER_CODE = 8,	/* both empty: the command builds an index that runs user code */
 	RESULT_FOLDS_UNUSED =
 		9,				/* both empty: only index builds need values of user code (folding.h) */
-	RESULT_SCRIPT = 10, /* both empty: the records of a script's event triggers follow */
+	RESULT_SCRIPT = 10, /* empty; session_replication_role. Event triggers' records follow. */
 	RESULT_SCRIPT_STEP = 11, /* empty; when the command runs in that script (extension_script.c) */
 	RESULT_NO_ADOPTION = 12, /* both empty: this IF NOT EXISTS does not end a concurrent build */
 	RESULT_ADOPTION = 13	 /* empty; the definition of the non-unique index that it adopts */

@@ -230,16 +230,33 @@ static List *weakly_locked(const DdlCommand *c)
 	return relids;
 }
 
+/*
+ * An extension's script takes its own locks while it runs. But the reservation refuses the writers
+ * of the extension's tables, so they must wait before they have a lock that the script may need.
+ */
+static List *tables_of_update(const DdlCommand *c)
+{
+	List *tables = NIL;
+	ListCell *cell;
+
+	if (IsA(c->stmt, AlterExtensionStmt) && ddl_is_other_extension(c->stmt))
+		foreach (cell, c->relations)
+			if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_RELATION)
+				tables = lappend_oid(tables, lfirst_oid(cell));
+	return tables;
+}
+
 bool ddl_locks_relations(const DdlCommand *c)
 {
 	if (IsA(c->stmt, RenameStmt) && ((RenameStmt *) c->stmt)->renameType == OBJECT_INDEX &&
 		c->relations != NIL &&
 		rename_mode((RenameStmt *) c->stmt, linitial_oid(c->relations)) < ShareLock)
 		return false;
-	/* The script of an extension names its own locks while it runs. */
+	if (ddl_is_extension(c->stmt))
+		return tables_of_update(c) != NIL && lock_owner_policy() != LOCK_POLICY_NONE;
 	return c->relations != NIL &&
 		   (ddl_lock_mode(c->stmt) >= ShareLock || weakly_locked(c) != NIL) &&
-		   !ddl_is_extension(c->stmt) && lock_owner_policy() != LOCK_POLICY_NONE;
+		   lock_owner_policy() != LOCK_POLICY_NONE;
 }
 
 typedef struct Locking
@@ -291,6 +308,8 @@ static void lock_in_order(void *arg)
 	List *relids = ddl_lock_mode(c->stmt) >= ShareLock ? c->as_named : weakly_locked(c);
 	ListCell *cell;
 
+	if (ddl_is_extension(c->stmt))
+		relids = tables_of_update(c);
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
@@ -301,7 +320,7 @@ static void lock_in_order(void *arg)
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
 		/* Each node's shard builder reads the table until the command takes its files. */
-		if (IsA(c->stmt, CallStmt))
+		if (IsA(c->stmt, CallStmt) || ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
 		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
 	}

@@ -32,6 +32,7 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_largeobject.h"
+#include "commands/extension.h"
 #include "common/pg_prng.h"
 #include "executor/executor.h"
 #include "libpq/libpq-fs.h"
@@ -81,6 +82,11 @@ void largeobject_capture(LargeObjectChange change, Oid object, int64 position, c
 	Relation rel = table_open(table_oid("large_object_changes"), RowExclusiveLock);
 	TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(rel), &TTSOpsVirtual);
 
+	if (creating_extension)
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("an extension script cannot change large objects"),
+						errdetail("The script runs on every node, which would repeat the change."),
+						errhint("Change the large object before or after the script.")));
 	session_before_write(rel);
 	writeset_relation_lock(RelationGetRelid(rel), RowExclusiveLock);
 	ExecClearTuple(slot);

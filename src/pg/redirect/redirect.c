@@ -18,6 +18,7 @@
 #include "notify/capture.h"
 #include "scale/keys/handover.h"
 #include "scale/keys/moved_rows.h"
+#include "sequence/script_values.h"
 #include "sequence/sequence.h"
 #include "state/member/adoption_state.h"
 #include "state/member/databases.h"
@@ -215,6 +216,9 @@ static bool extension_has_function(const char *name)
 /* A replayed command has had its cluster-wide effects at its origin. */
 static bool is_replaced(const Redirection *redirection)
 {
+	if (unlikely(script_values != NULL) && apply_active)
+		return redirection->function == F_NEXTVAL || redirection->function == F_CURRVAL ||
+			   redirection->function == F_LASTVAL;
 	if (sequence_was_replicated && strcmp(redirection->since, SINCE_0_1) == 0)
 		return !apply_active;
 	return !apply_active && databases_current_is_replicated() && !adoption_has_left() &&

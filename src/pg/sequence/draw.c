@@ -7,6 +7,7 @@
  * Invariant: no local sequence is touched here, so its WAL decides nothing: after a crash the leases are gone, and the next value comes from a
  * new one, whose predecessor was in the log before its first value was used (failure scenario D7).
  */
+#include "script_values.h"
 #include "sequence_internal.h"
 
 #include "shmem.h"
@@ -137,6 +138,19 @@ replicated_after_changes(Oid sequence)
 	return info;
 }
 
+/* A sequence that the script has created may become local at its end, and must then continue. */
+static bool
+take_script_value(Oid sequence, int64 *value)
+{
+	SequenceInfo *info;
+
+	if (!script_values_take(F_NEXTVAL, sequence, value))
+		return false;
+	if ((info = info_get(sequence)) != NULL && info->mine && *value >= info->min && *value <= info->max)
+		row_set_local(sequence, (SequencePosition) {.last = *value, .called = true});
+	return true;
+}
+
 Datum
 nodedb_nextval(PG_FUNCTION_ARGS)
 {
@@ -148,6 +162,8 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	if (!identity)
 		function_check_original(fcinfo, F_NEXTVAL);
 	sequence_use_note_nextval(sequence);
+	if (unlikely(script_values != NULL) && take_script_value(sequence, &value))
+		PG_RETURN_INT64(value);
 	while ((info = replicated_after_changes(sequence)) != NULL)
 	{
 		if (!identity)
@@ -158,7 +174,7 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 			info->last = value;
 			info->drawn = true;
 			last_drawn = sequence;
-			PG_RETURN_INT64(value);
+			PG_RETURN_INT64(script_values_note(F_NEXTVAL, sequence, value));
 		}
 		CHECK_FOR_INTERRUPTS();
 	}
@@ -171,37 +187,58 @@ nodedb_nextval(PG_FUNCTION_ARGS)
 	PG_RETURN_INT64(value);
 }
 
-Datum
-nodedb_currval(PG_FUNCTION_ARGS)
+static int64
+current_value(Oid sequence)
 {
-	SequenceInfo *info = sequences_active() ? replicated(PG_GETARG_OID(0)) : info_get(PG_GETARG_OID(0));
+	SequenceInfo *info = sequences_active() ? replicated(sequence) : info_get(sequence);
 
-	function_check_original(fcinfo, F_CURRVAL);
-	sequence_use_note_currval(PG_GETARG_OID(0));
 	if (info == NULL || !info->drawn)
 	{
-		direct_before_read(PG_GETARG_OID(0));
-		PG_RETURN_DATUM(DirectFunctionCall1(currval_oid, PG_GETARG_DATUM(0)));
+		direct_before_read(sequence);
+		return DatumGetInt64(DirectFunctionCall1(currval_oid, ObjectIdGetDatum(sequence)));
 	}
 	check_right(info, ACL_SELECT | ACL_USAGE);
-	PG_RETURN_INT64(info->last);
+	return info->last;
 }
 
 Datum
-nodedb_lastval(PG_FUNCTION_ARGS)
+nodedb_currval(PG_FUNCTION_ARGS)
+{
+	Oid			sequence = PG_GETARG_OID(0);
+	int64		value;
+
+	function_check_original(fcinfo, F_CURRVAL);
+	sequence_use_note_currval(sequence);
+	if (script_values_take(F_CURRVAL, sequence, &value))
+		PG_RETURN_INT64(value);
+	PG_RETURN_INT64(script_values_note(F_CURRVAL, sequence, current_value(sequence)));
+}
+
+static int64
+last_value(void)
 {
 	SequenceInfo *info = OidIsValid(last_drawn) ? info_get(last_drawn) : NULL;
 
-	function_check_original(fcinfo, F_LASTVAL);
-	sequence_use_note_currval(InvalidOid);
 	if (!OidIsValid(last_drawn))
-		PG_RETURN_DATUM(direct_lastval(last_drawn_locally));
+		return DatumGetInt64(direct_lastval(last_drawn_locally));
 	if (info == NULL)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("lastval is not yet defined in this session")));
 	check_right(info, ACL_SELECT | ACL_USAGE);
-	PG_RETURN_INT64(info->last);
+	return info->last;
+}
+
+Datum
+nodedb_lastval(PG_FUNCTION_ARGS)
+{
+	int64		value;
+
+	function_check_original(fcinfo, F_LASTVAL);
+	sequence_use_note_currval(InvalidOid);
+	if (script_values_take(F_LASTVAL, InvalidOid, &value))
+		PG_RETURN_INT64(value);
+	PG_RETURN_INT64(script_values_note(F_LASTVAL, InvalidOid, last_value()));
 }
 
 static Datum

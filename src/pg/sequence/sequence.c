@@ -68,16 +68,6 @@ sequence_make_local(Oid sequence)
 	row_set_local(sequence, position);
 }
 
-void
-sequence_follow_row(Oid sequence)
-{
-	SequenceInfo *info = info_get(sequence);
-	SequencePosition position;
-
-	if (info != NULL && info->replicated && OidIsValid(row_table()) && row_position(info->schema, info->name, &position, NULL))
-		row_set_local(sequence, position);
-}
-
 Size
 sequence_shmem_size(void)
 {

@@ -30,8 +30,6 @@ extern void sequence_was_used_alone(Oid sequence);
  * lock that conflicts with nextval(). This changes no replicated table, and works on a node that has left its cluster.
  */
 extern void sequence_make_local(Oid sequence);
-/* Move this node's local sequence to the position of its replicated row, if it has one. */
-extern void sequence_follow_row(Oid sequence);
 
 typedef struct StoredValuesResult
 {
