@@ -196,6 +196,8 @@ static const CallWatcher call_watchers[] = {
 	{event_triggers_want_call, event_triggers_wrap_call},
 	/* Leaves an extension's script during an event trigger. */
 	{script_wants_call, script_wrap_call},
+	/* Skips the application's triggers in a replayed script. */
+	{extension_replay_wants_call, extension_replay_wrap_call},
 	/* Completes a command before an event trigger. */
 	{results_wants_call, results_wrap_call},
 	/* Leaves a command during a call. */
@@ -247,7 +249,7 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 	hidden_keys_object_access,		 /* renames the parts of a foreign key to a sharded table */
 	role_local_object_access,		 /* marks roles that are created on this node only */
 	named_objects_object_access,	 /* keeps values that name an object valid */
-	extension_queries_object_access, /* keeps the roles that a script asks for unchanged */
+	extension_queries_object_access, /* watches what an extension's script uses and changes */
 	subscription_object_access,		 /* notes calls of pg_replication_origin_advance() */
 	protect_object_access,			 /* refuses to drop nodedb's own objects */
 };

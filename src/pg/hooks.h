@@ -269,5 +269,7 @@ extern CallFilter rights_wants_call;
 extern CallWrapper rights_wrap_call;
 extern CallFilter script_wants_call;
 extern CallWrapper script_wrap_call;
+extern CallFilter extension_replay_wants_call;
+extern CallWrapper extension_replay_wrap_call;
 
 #endif

@@ -3,7 +3,7 @@
 import contextlib
 from pathlib import Path
 
-from harness import equal, fails, fixture, main, same_everywhere, setup, test
+from harness import equal, fails, fixture, main, poll, same_everywhere, setup, test
 from scenario import Session, make, same_schema, wait_until_blocked
 import replicas
 
@@ -37,6 +37,17 @@ def extension(c, script, update="", node=1):
 
 def everywhere(c, query, expected):
     equal([c.value(node, query) for node in c], [expected] * 3, query)
+
+
+def channels_until(listener, last):
+    channels = []
+
+    def has_last():
+        listener.execute("SELECT 1")
+        channels.extend(channel for channel, _ in listener.notifications())
+        return last in channels
+    poll("the notification", has_last)
+    return channels
 
 
 @test
@@ -145,6 +156,49 @@ def a_change_on_another_node_only_is_refused(c):
         assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
         c.execute(2, UPDATE)
         everywhere(c, "SELECT sum(id) FROM a", "1")
+
+
+@test
+def a_command_on_another_node_only_is_refused(c):
+    make(c, "CREATE TABLE b ()")
+    for command in "TRUNCATE a", "DROP TABLE b", "ALTER TABLE a ADD n int", "CREATE TABLE n ()":
+        with extension(c, "CREATE UNLOGGED TABLE own (id int); CREATE TABLE a (id int)",
+                       f"DO $$BEGIN IF NOT EXISTS (TABLE own) THEN {command}; END IF; END$$"):
+            c.execute(1, "INSERT INTO own VALUES (1)")
+            assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
+    make(c, "DROP TABLE b")
+
+
+@test
+def an_applications_trigger_fires_once(c):
+    with extension(c, "CREATE TABLE a (id int); INSERT INTO a VALUES (1)",
+                   "DELETE FROM a; NOTIFY news"), c.connect(2) as listener:
+        make(c, "CREATE TABLE audit (who text, at timestamptz DEFAULT clock_timestamp());"
+             "INSERT INTO audit VALUES ('earlier'); CREATE PUBLICATION feed FOR TABLE audit;"
+             "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN"
+             " INSERT INTO audit VALUES (current_setting('app.who')); RETURN NULL; END$$;"
+             "CREATE TRIGGER keep BEFORE DELETE ON a FOR EACH ROW EXECUTE FUNCTION keep()")
+        listener.execute("LISTEN news; LISTEN last")
+        c.execute(1, "SET app.who = me; " + UPDATE)
+        c.execute(1, "NOTIFY last")
+        equal(channels_until(listener, "last"), ["news", "last"])
+        everywhere(c, "SELECT string_agg(who || ctid, ' ' ORDER BY at) FROM audit",
+                   "earlier(0,1) me(0,2)")
+        everywhere(c, "TABLE a", "1")
+        make(c, "DROP PUBLICATION feed; DROP TABLE audit; DROP FUNCTION keep CASCADE")
+
+
+@test
+def a_table_that_the_script_has_read_stays_unchanged(c):
+    make(c, "CREATE TABLE source (id int)")
+    with extension(c, "CREATE TABLE a (id int)", "INSERT INTO a TABLE public.source"):
+        with Session(c, 1) as updater, Session(c, 2) as writer:
+            updater.execute("BEGIN; " + UPDATE)
+            writer.start("INSERT INTO source VALUES (1)")
+            wait_until_blocked(c, writer, updater)
+            updater.execute("COMMIT")
+            equal(writer.end(), "ok")
+        everywhere(c, "SELECT count(*) FROM a", "0")
 
 
 @test

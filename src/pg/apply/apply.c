@@ -23,7 +23,7 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "ddl/ddl.h"
-#include "ddl/extension_rows.h"
+#include "ddl/extension_effects.h"
 #include "ddl/truncate.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
@@ -373,7 +373,7 @@ static void read_empty(ApplyBody *a, NdReader *r)
 				: RangeVarGetRelid(makeRangeVar(table->schema, table->name, -1), mode, true);
 	if (!OidIsValid(relid))
 		apply_damaged(table, parent != NULL ? "its parent does not exist" : "it does not exist");
-	if (parent == NULL && !extension_rows_are_here(relid))
+	if (parent == NULL)
 	{
 		visits_before_emptying(relid);
 		truncate_replay(relid, flags, list_member_oid(a->emptied, relid));
@@ -489,6 +489,9 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 	{
 		table = read_table(a, &r, op != 'L');
 		if (table == NULL || table->skipped)
+			return;
+		if (unlikely(extension_effects_expect_rows) &&
+			extension_effects_have_row(RelationGetRelid(table->rel), op == 'I'))
 			return;
 		disk_space_check_replay(table->rel);
 	}

@@ -71,7 +71,7 @@ typedef struct ApplyTable
 	bool moving;			 /* its replica is being loaded, which logical decoding must not see */
 
 	Relation rel;	/* NULL: closed; the rest is valid only when open */
-	bool skipped;	/* this node does not store its rows or has them, so only `rel` is valid */
+	bool skipped;	/* this node does not store its rows, so only `rel` is valid */
 	uint64 opening; /* differs each time that any table is opened (apply_held.c) */
 	MemoryContext cx;
 	ResultRelInfo *result_rel;

@@ -14,7 +14,6 @@
 #include "similar_row.h"
 
 #include "capture/lock_chain.h"
-#include "ddl/extension_rows.h"
 #include "operate/compare/compare.h"
 #include "operate/settings/settings.h"
 #include "largeobject/largeobject.h"
@@ -201,7 +200,7 @@ void apply_table_open(ApplyTable *table, bool writable)
 		apply_damaged(table, "it does not exist");
 	if (rel->rd_rel->relkind != RELKIND_RELATION && rel->rd_rel->relkind != RELKIND_MATVIEW)
 		apply_damaged(table, "it is not an ordinary table");
-	table->skipped = !held_rows_exist(rel) || extension_rows_are_here(relid);
+	table->skipped = !held_rows_exist(rel);
 	if (table->skipped && table->repairing)
 		apply_damaged(table, "this node has no replica of its data group");
 	if (table->skipped)

@@ -53,9 +53,7 @@ typedef struct DdlCommand
 	List	   *changed_columns;	/* names of their columns that may get new values */
 	List	   *added_columns;	/* names of the new ones */
 
-	/* extension_rows.c */
-	List	   *script_changed; /* oids of relations whose rows its script has changed */
-	List	   *script_locked;	/* likewise, locked */
+	/* extension_queries.c */
 	bool		script_is_volatile; /* it may have put a value into a definition that only this node has */
 
 	/* results.c */
@@ -254,7 +252,7 @@ typedef enum DdlRecordKind
 	DDL_RECORD_CHOSEN = 6,		/* the names of the objects that the command before made: for each its description and its name (names.c) */
 	DDL_RECORD_DIGESTS = 7,		/* indexes that it built: for each its qualified name and the digest of its keys (index_digest.c) */
 	DDL_RECORD_SCRIPT_END = 8,	/* the last command with RESULT_SCRIPT has ended (extension_script.c); the pairs are its sequence values */
-	DDL_RECORD_SCRIPT_TABLES = 9	/* the tables whose rows follow that: for each its qualified name and digest (extension_rows.c) */
+	DDL_RECORD_SCRIPT_TABLES = 9	/* what that script has done, and the tables whose rows follow (extension_effects.c) */
 } DdlRecordKind;
 
 typedef struct DdlRecord

@@ -15,6 +15,8 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "extension_effects.h"
+#include "extension_rows.h"
 #include "reserve.h"
 #include "schema_keys.h"
 
@@ -49,6 +51,7 @@ static void note_plan(const PlannedStmt *plan)
 	foreach (cell, plan->relationOids)
 		if (IsSharedRelation(lfirst_oid(cell)))
 			reserve_shared_catalogs();
+	extension_rows_note_plan(plan);
 }
 
 PlannedStmt *extension_queries_plan(Query *query, PlannerCall *call)
@@ -83,6 +86,8 @@ void extension_queries_object_access(ObjectAccessType access, Oid catalog, Oid o
 {
 	const char *name;
 
+	if (unlikely(creating_extension))
+		extension_effects_note_object(access, catalog, object, subid, arg);
 	if (access != OAT_FUNCTION_EXECUTE || !is_in_script_at_origin())
 		return;
 	if (may_differ_between_nodes(object) && ddl_is_other_extension(ddl_running_command()->stmt))

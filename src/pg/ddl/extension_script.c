@@ -23,6 +23,7 @@
 
 #include "branches.h"
 #include "ddl.h"
+#include "extension_effects.h"
 #include "restriction.h"
 #include "results.h"
 
@@ -273,6 +274,7 @@ void script_run_command(DdlCommand *c, void (*run)(void *arg), void *arg)
 						 .context = CurrentMemoryContext};
 		uint64 body_len = writeset_body_len();
 
+		extension_effects_reset();
 		run_with(&script, false, run, arg);
 		if (script.has_result)
 			finish_script(&script, c, writeset_body_len() - body_len);

@@ -23,6 +23,7 @@
 #include "ddl/database/database_hook.h"
 #include "ddl_internal.h"
 #include "event_triggers.h"
+#include "extension_effects.h"
 #include "extension_rows.h"
 #include "extension_script.h"
 #include "extension_update.h"
@@ -633,6 +634,8 @@ ddl_utility(UtilityCall *call)
 			ddl_reserve_statement(pstmt->utilityStmt);
 			grant_locks_record(pstmt->utilityStmt);
 		}
+		if (IsA(pstmt->utilityStmt, RefreshMatViewStmt))
+			extension_effects_note_rows(RangeVarGetRelid(((RefreshMatViewStmt *) pstmt->utilityStmt)->relation, NoLock, true));
 		script_run_statement(run_callback, call);
 	}
 	else

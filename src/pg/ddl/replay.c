@@ -13,7 +13,8 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 
-#include "extension_rows.h"
+#include "extension_effects.h"
+#include "extension_replay.h"
 #include "extension_script.h"
 #include "folding.h"
 #include "gather.h"
@@ -261,7 +262,7 @@ run_with_triggers(void *arg)
 {
 	const Command *command = arg;
 
-	extension_rows_replay(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_command, arg);
+	extension_replay_run(linitial_node(RawStmt, command->parsed)->stmt, command->results, run_command, arg);
 }
 
 static void
@@ -567,7 +568,7 @@ ddl_apply(const char *data, Size len)
 		return;
 	if (r.kind == DDL_RECORD_SCRIPT_TABLES)
 	{
-		extension_rows_compare(&r);
+		extension_effects_compare(&r);
 		return;
 	}
 	/* No local object can make these two fail. */

@@ -6,6 +6,8 @@
  */
 #include "truncate.h"
 
+#include "extension_effects.h"
+
 #include "capture/writeset.h"
 
 #include "access/genam.h"
@@ -88,10 +90,10 @@ void truncate_replay(Oid relid, uint8 flags, bool is_repeated)
 	bool is_populated = (flags & EMPTY_NO_DATA) == 0;
 	Relation rel;
 
-	if (flags & EMPTY_CONCURRENTLY)
-		truncate_delete_rows(relid);
-	else
+	if (!(flags & EMPTY_CONCURRENTLY))
 		empty_files(relid, is_repeated);
+	else if (!extension_effects_keep_rows(relid))
+		truncate_delete_rows(relid);
 	rel = table_open(relid, NoLock);
 	if (rel->rd_rel->relkind == RELKIND_MATVIEW && RelationIsPopulated(rel) != is_populated)
 		SetMatViewPopulatedState(rel, is_populated);

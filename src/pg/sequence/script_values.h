@@ -8,7 +8,7 @@
 
 typedef struct ScriptValues ScriptValues;
 
-/* Those of the running script, or NULL. Whoever runs the script sets this. */
+/* Those of the running script, or NULL. ddl/extension_script.c sets this. */
 extern ScriptValues *script_values;
 
 /* Both live in the current memory context. A replica's begin with what the origin has listed. */

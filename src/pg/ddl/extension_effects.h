@@ -1,0 +1,42 @@
+/*
+ * extension_effects.h: compares what an extension's script has done on a replica and at its origin.
+ */
+#ifndef NODEDB_DDL_EXTENSION_EFFECTS_H
+#define NODEDB_DDL_EXTENSION_EFFECTS_H
+
+#include "nodedb.h"
+
+#include "catalog/objectaccess.h"
+
+struct DdlRecord;
+
+/* ---- on any node ---- */
+
+/* Before the script. */
+extern void extension_effects_reset(void);
+/* While it runs. */
+extern void extension_effects_note_rows(Oid relid);
+extern void extension_effects_note_object(ObjectAccessType access, Oid catalog, Oid object,
+										  int subid, const void *arg);
+/* After it: the relations whose rows it has changed. Some may be gone, or node-local. */
+extern List *extension_effects_changed(void);
+/* Whether this is an existing replicated table or materialized view. */
+extern bool extension_effects_has_rows(Oid relid);
+
+/* ---- at the origin ---- */
+
+/* Append a SCRIPT_TABLES record. The tables' rows must follow unchanged, in their physical order. */
+extern void extension_effects_record(const List *relids);
+
+/* ---- on a replica ---- */
+
+/* Apply such a record, which deletes the rows that the origin lacks. */
+extern void extension_effects_compare(const struct DdlRecord *r);
+/* Whether that has happened to this table, so that it must not be emptied. */
+extern bool extension_effects_keep_rows(Oid relid);
+/* False unless a table may have been compared. */
+extern bool extension_effects_expect_rows;
+/* Whether the table already has the next row that is shipped. `advances` moves on to the next one. */
+extern bool extension_effects_have_row(Oid relid, bool advances);
+
+#endif

@@ -1,0 +1,96 @@
+/*
+ * extension_replay.c: runs an extension's script on a replica as it has run at its origin
+ * (extension_replay.h).
+ *
+ * A script can depend on its rules, foreign key actions and triggers, so it gets the origin's
+ * session_replication_role.
+ *
+ * Invariants:
+ * 1. A trigger function that belongs to no extension runs only at the origin. It may need the
+ *    client's session, or have effects outside the database. The tables that it changes are shipped.
+ * 2. Deferred triggers and notifications take effect only at the origin, where they are captured.
+ */
+#include "extension_replay.h"
+
+#include "branches.h"
+#include "ddl_internal.h"
+#include "extension_effects.h"
+#include "results.h"
+
+#include "hooks.h"
+#include "util/function_calls.h"
+#include "util/process_mode.h"
+#include "util/setting_lookup.h"
+#include "util/setting_save.h"
+
+#include "catalog/dependency.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "commands/async.h"
+#include "commands/extension.h"
+#include "commands/trigger.h"
+#include "utils/lsyscache.h"
+
+/* Returns NULL unless the script must run with the origin's session_replication_role. */
+static const char *find_trigger_role(Node *stmt, const List *results)
+{
+	const ListCell *cell;
+
+	/* To a branch, older tables look empty, so the foreign key checks of an update would fail. */
+	if (!ddl_is_other_extension(stmt) || (ddl_in_branch && !IsA(stmt, CreateExtensionStmt)))
+		return NULL;
+	foreach (cell, results)
+		if (((const DdlResult *) lfirst(cell))->kind == RESULT_SCRIPT)
+			return ((const DdlResult *) lfirst(cell))->value;
+	return NULL;
+}
+
+void extension_replay_run(Node *stmt, const List *results, void (*run)(void *arg), void *arg)
+{
+	const char *role = find_trigger_role(stmt, results);
+	struct config_enum *setting;
+	int own_reset_value;
+
+	if (role == NULL)
+	{
+		run(arg);
+		return;
+	}
+	extension_effects_reset();
+	setting = (struct config_enum *) setting_lookup("session_replication_role");
+	own_reset_value = setting->reset_val;
+	setting_save(setting->gen.name, role);
+	PG_TRY();
+	{
+		setting->reset_val = SESSION_REPLICATION_ROLE_ORIGIN; /* for a RESET in the script */
+		/* Invariant 2. These calls discard what was queued, and change nothing else. */
+		AfterTriggerBeginSubXact();
+		run(arg);
+		AfterTriggerEndSubXact(false);
+		AtSubAbort_Notify();
+	}
+	PG_FINALLY();
+	{
+		setting->reset_val = own_reset_value;
+	}
+	PG_END_TRY();
+}
+
+bool extension_replay_wants_call(Oid function)
+{
+	return unlikely(creating_extension) && apply_active && function >= FirstNormalObjectId &&
+		   get_func_rettype(function) == TRIGGEROID &&
+		   !OidIsValid(getExtensionOfObject(ProcedureRelationId, function));
+}
+
+Datum extension_replay_wrap_call(WatchedCall *call)
+{
+	const TriggerData *trigger = (const TriggerData *) call->fcinfo->context;
+
+	if (!CALLED_AS_TRIGGER(call->fcinfo) || !extension_replay_wants_call(call->function))
+		return function_calls_continue(call);
+	if (!TRIGGER_FIRED_FOR_ROW(trigger->tg_event))
+		return PointerGetDatum(NULL);
+	return PointerGetDatum(TRIGGER_FIRED_BY_UPDATE(trigger->tg_event) ? trigger->tg_newtuple
+																	  : trigger->tg_trigtuple);
+}
