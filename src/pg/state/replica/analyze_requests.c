@@ -132,6 +132,17 @@ void analyze_requests_finish(const AnalyzeRequest *request)
 	(void) unlink(print_path(path, request, TAKEN));
 }
 
+/* Undo analyze_requests_take(), unless a newer request has replaced this one. */
+static void put_back(const AnalyzeRequest *request)
+{
+	char newest[MAXPGPATH];
+	char taken[MAXPGPATH];
+
+	if (link(print_path(taken, request, TAKEN), print_path(newest, request, "")) == 0 ||
+		errno == EEXIST)
+		analyze_requests_finish(request);
+}
+
 static void wake_worker(void)
 {
 	database_workers_wake(WORKER_LEASES, DATABASE_ID_HOME, DATABASE_WORK_ANALYZE);
@@ -259,7 +270,10 @@ void analyze_requests_send(void)
 		if (send_request(request))
 			analyze_requests_finish(request);
 		else
+		{
+			put_back(request);
 			skipped_nodes = lappend_int(skipped_nodes, (int) request->node);
+		}
 	}
 }
 
