@@ -443,6 +443,8 @@ def a_bulk_applier_that_stops_with_its_locks_is_left_out(c):
                           " COMMENT ON FUNCTION step IS 'stopped'" % (rows, rows))
             with paused(await_bulk_applier(c, 3, "wait_event_type = 'Lock'")):
                 equal(session.end(), "ok")
+                poll("node 2 to have the table",  # the impatient COMMIT has not waited for that
+                     lambda: local(c, 2, "SELECT to_regclass('held_%d')" % rows), SECONDS)
                 c.execute(2, "INSERT INTO held_%d VALUES (0)" % rows)
                 holder.execute("ROLLBACK")
         await_everywhere(c, "held_%d" % rows)
