@@ -144,7 +144,21 @@ def definitions_get_the_sequence_values_of_the_origin(c):
 def a_definition_with_a_random_value_is_refused(c):
     with extension(c, "CREATE TABLE a (id int)", "DO $$BEGIN EXECUTE"
                    " format('ALTER TABLE a ADD r float8 DEFAULT %s', random()); END$$"):
-        assert "differently" in str(fails("55000", c.execute, 1, UPDATE))
+        assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
+
+
+@test
+def a_schema_change_that_depends_on_an_applications_trigger_is_refused(c):
+    for body in "CREATE UNIQUE INDEX ON b (name)", "NEW.name = upper(NEW.name)":
+        with extension(c, "CREATE TABLE a (name text); CREATE TYPE kind AS ENUM ()", """
+                INSERT INTO a VALUES ('x');
+                DO $$BEGIN EXECUTE format('ALTER TYPE kind ADD VALUE %L', (TABLE a)); END$$"""):
+            make(c, "CREATE TABLE b (name text)",
+                 "CREATE FUNCTION mine() RETURNS trigger LANGUAGE plpgsql"
+                 f" AS 'BEGIN {body}; RETURN NEW; END';"
+                 "CREATE TRIGGER mine BEFORE INSERT ON a FOR EACH ROW EXECUTE FUNCTION mine()")
+            assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
+            make(c, "DROP FUNCTION mine CASCADE; DROP TABLE b", UPDATE)
 
 
 @test

@@ -121,6 +121,17 @@ def the_node_catches_up_by_itself_with_a_factor(_):
 
 
 @test
+def a_constraint_that_fails_in_a_script_causes_a_copy(_):
+    with cluster(nodes=3) as c:
+        c.script.write_text("INSERT INTO public.kept VALUES (nullif(current_setting('port'), '%d')"
+                            "::int)" % c.servers[3].port)
+        miss(c, CASES["script"][1])
+        c.start(3)
+        wait_repaired(c)
+        equal(c.log(3).count(REQUEST), 1)
+
+
+@test
 def local_data_needs_a_command(_):
     with cluster(nodes=3) as c:
         keeps_local_data_and_names_the_command(c)

@@ -53,9 +53,6 @@ typedef struct DdlCommand
 	List	   *changed_columns;	/* names of their columns that may get new values */
 	List	   *added_columns;	/* names of the new ones */
 
-	/* extension_queries.c */
-	bool		script_is_volatile; /* it may have put a value into a definition that only this node has */
-
 	/* results.c */
 	List	   *results;		/* DdlResult *: they are part of its record */
 	List	   *constants;		/* those among them that the origin uses too */

@@ -107,16 +107,14 @@ static void note_default(Oid attrdef)
 		note_item(DEFINITION_DEFAULT, RelationRelationId, column.objectId, column.objectSubId);
 }
 
-static void note_created(const ObjectAddress *object, bool rebuilds, bool ships_rows)
+static void note_created(const ObjectAddress *object, bool rebuilds)
 {
 	if (object->classId == AttrDefaultRelationId)
 		note_default(object->objectId);
 	else if (object->classId == RelationRelationId && object->objectSubId > 0)
 	{
 		note_item(DEFINITION_COLUMN, object->classId, object->objectId, object->objectSubId);
-		if (!ships_rows)
-			note_item(DEFINITION_MISSING_VALUE, object->classId, object->objectId,
-					  object->objectSubId);
+		note_item(DEFINITION_MISSING_VALUE, object->classId, object->objectId, object->objectSubId);
 	}
 	else if (object->classId == RelationRelationId && !rebuilds)
 		note_item(DEFINITION_RELATION, object->classId, object->objectId, 0);
@@ -180,9 +178,9 @@ void definitions_note_command(const DdlCommand *c)
 
 	/* A script may adapt to its server, and a node may have created the extension by itself. */
 	foreach (cell, c->created)
-		if (!ddl_is_extension(c->stmt) || c->script_is_volatile ||
+		if (!ddl_is_extension(c->stmt) ||
 			((ObjectAddress *) lfirst(cell))->classId == ExtensionRelationId)
-			note_created(lfirst(cell), rebuilds, ddl_is_extension(c->stmt));
+			note_created(lfirst(cell), rebuilds);
 	foreach (cell, c->altered)
 	{
 		const ObjectAddress *object = lfirst(cell);

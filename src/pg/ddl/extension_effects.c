@@ -6,6 +6,9 @@
  * Its first pair has the *tally*, a checksum of the tables and columns that the script has created
  * and dropped. Each other pair has a table's name, and the digests of its rows in hexadecimal.
  *
+ * A script may adapt its other commands to its server. But if it has run volatile code, the tally
+ * has a second checksum, of the schema changes that its functions and DO blocks have run.
+ *
  * Invariants:
  * 1. A replica keeps the rows that the origin has too, so its change stream shows no others.
  * 2. A replica fails if its tally differs, or if its script has changed a table that is not shipped.
@@ -31,6 +34,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_publication.h"
 #include "storage/proc.h"
+#include "tcop/utility.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -57,6 +61,8 @@ static struct
 	List *changed; /* OIDs */
 	List *created; /* ObjectAddress * */
 	uint64 dropped;
+	uint64 commands;
+	bool is_volatile;
 	List *compared; /* ComparedTable * */
 } effects;
 
@@ -137,7 +143,27 @@ void extension_effects_note_object(ObjectAccessType access, Oid catalog, Oid obj
 	}
 }
 
-static char *compute_tally(void)
+void extension_effects_note_command(PlannedStmt *command, const char *source, bool is_from_spi)
+{
+	Node *stmt = command->utilityStmt;
+	const char *text;
+
+	if (IsA(stmt, RefreshMatViewStmt))
+		extension_effects_note_rows(
+			RangeVarGetRelid(((RefreshMatViewStmt *) stmt)->relation, NoLock, true));
+	else if (is_from_spi && GetCommandLogLevel(stmt) == LOGSTMT_DDL)
+	{
+		text = ddl_source_part(command, source);
+		effects.commands += nd_checksum(text, strlen(text), 0);
+	}
+}
+
+void extension_effects_note_volatile(void)
+{
+	effects.is_volatile = true;
+}
+
+static char *compute_tally(bool with_commands)
 {
 	uint64 tally = effects.dropped;
 	ListCell *cell;
@@ -150,7 +176,9 @@ static char *compute_tally(void)
 
 		tally += hash_object(created->objectId, created->objectSubId, OAT_POST_CREATE);
 	}
-	return psprintf(UINT64_FORMAT, tally);
+	if (!with_commands)
+		return psprintf(UINT64_FORMAT, tally);
+	return psprintf(UINT64_FORMAT " " UINT64_FORMAT, tally, effects.commands);
 }
 
 /* ---- the digests of rows ---- */
@@ -205,7 +233,7 @@ static void list_row(TupleTableSlot *row, void *arg)
 void extension_effects_record(const List *relids)
 {
 	List *keys = list_make1("");
-	List *values = list_make1(compute_tally());
+	List *values = list_make1(compute_tally(effects.is_volatile));
 	int room = DIGESTS_BYTES_MAX;
 	const ListCell *cell;
 
@@ -325,13 +353,14 @@ pg_noreturn static void raise_different(const char *effect)
 
 void extension_effects_compare(const DdlRecord *r)
 {
-	const char *tally = compute_tally();
-	bool have_both_run = tally[0] != '\0' && r->n_pairs > 0 && r->values[0][0] != '\0';
+	const char *expected = r->n_pairs > 0 ? r->values[0] : "";
+	const char *tally = compute_tally(strchr(expected, ' ') != NULL);
+	bool have_both_run = tally[0] != '\0' && expected[0] != '\0';
 	List *unlisted = have_both_run ? extension_effects_changed() : NIL;
 	ListCell *cell;
 
-	if (have_both_run && strcmp(tally, r->values[0]) != 0)
-		raise_different("created or dropped a table or a column");
+	if (have_both_run && strcmp(tally, expected) != 0)
+		raise_different("made a schema change");
 	extension_effects_reset();
 	for (int i = 1; i < r->n_pairs; i++)
 	{

@@ -7,6 +7,7 @@
 #include "nodedb.h"
 
 #include "catalog/objectaccess.h"
+#include "nodes/plannodes.h"
 
 struct DdlRecord;
 
@@ -16,6 +17,10 @@ struct DdlRecord;
 extern void extension_effects_reset(void);
 /* While it runs. */
 extern void extension_effects_note_rows(Oid relid);
+extern void extension_effects_note_command(PlannedStmt *command, const char *source,
+										   bool is_from_spi);
+/* At the origin: the script runs code whose results a replica may not get. */
+extern void extension_effects_note_volatile(void);
 extern void extension_effects_note_object(ObjectAccessType access, Oid catalog, Oid object,
 										  int subid, const void *arg);
 /* After it: the relations whose rows it has changed. Some may be gone, or node-local. */

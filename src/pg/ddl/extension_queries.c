@@ -5,7 +5,7 @@
  * Every node runs the script, and a node that was down runs it after all that committed while the
  * command was open. A script that tests whether a role exists must get the origin's answer there,
  * so a key keeps roles and databases unchanged. If a script calls a function such as random(), the
- * nodes compare its definitions before the commit (definitions.c).
+ * nodes compare the commands that it builds (extension_effects.c).
  *
  * Invariants:
  * 1. Only a script that asks takes the key. Most scripts do not, and a client may well create one of
@@ -14,7 +14,6 @@
  *    A cached plan reserves it at the query's start.
  */
 #include "ddl.h"
-#include "ddl_internal.h"
 #include "extension_effects.h"
 #include "extension_rows.h"
 #include "reserve.h"
@@ -90,8 +89,8 @@ void extension_queries_object_access(ObjectAccessType access, Oid catalog, Oid o
 		extension_effects_note_object(access, catalog, object, subid, arg);
 	if (access != OAT_FUNCTION_EXECUTE || !is_in_script_at_origin())
 		return;
-	if (may_differ_between_nodes(object) && ddl_is_other_extension(ddl_running_command()->stmt))
-		ddl_running_command()->script_is_volatile = true;
+	if (may_differ_between_nodes(object))
+		extension_effects_note_volatile();
 	name = object < FirstNormalObjectId ? get_func_name(object) : NULL;
 	if (name != NULL && (strstr(name, "role") != NULL || strstr(name, "_privilege") != NULL))
 		reserve_shared_catalogs();

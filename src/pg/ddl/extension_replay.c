@@ -78,7 +78,7 @@ void extension_replay_run(Node *stmt, const List *results, void (*run)(void *arg
 
 bool extension_replay_wants_call(Oid function)
 {
-	return unlikely(creating_extension) && apply_active && function >= FirstNormalObjectId &&
+	return unlikely(creating_extension) && function >= FirstNormalObjectId &&
 		   get_func_rettype(function) == TRIGGEROID &&
 		   !OidIsValid(getExtensionOfObject(ProcedureRelationId, function));
 }
@@ -89,6 +89,11 @@ Datum extension_replay_wrap_call(WatchedCall *call)
 
 	if (!CALLED_AS_TRIGGER(call->fcinfo) || !extension_replay_wants_call(call->function))
 		return function_calls_continue(call);
+	if (!apply_active)
+	{
+		extension_effects_note_volatile();
+		return function_calls_continue(call);
+	}
 	if (!TRIGGER_FIRED_FOR_ROW(trigger->tg_event))
 		return PointerGetDatum(NULL);
 	return PointerGetDatum(TRIGGER_FIRED_BY_UPDATE(trigger->tg_event) ? trigger->tg_newtuple

@@ -634,8 +634,7 @@ ddl_utility(UtilityCall *call)
 			ddl_reserve_statement(pstmt->utilityStmt);
 			grant_locks_record(pstmt->utilityStmt);
 		}
-		if (IsA(pstmt->utilityStmt, RefreshMatViewStmt))
-			extension_effects_note_rows(RangeVarGetRelid(((RefreshMatViewStmt *) pstmt->utilityStmt)->relation, NoLock, true));
+		extension_effects_note_command(pstmt, call->source, call->dest != NULL && call->dest->mydest == DestSPI);
 		script_run_statement(run_callback, call);
 	}
 	else

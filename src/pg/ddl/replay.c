@@ -537,6 +537,9 @@ is_error_of_code(const ErrorData *error)
 	int			category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
 	bool		is_of_expression = function_calls_prepared != calls_before && (runs_script || !can_be_mended(code_of(error)));
 
+	/* The origin's rows may satisfy the constraint only because of a trigger that a replica skips. */
+	if (runs_script && category == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION)
+		return true;
 	return (error->context != NULL || is_of_expression) && !lacks_package(error) && category != ERRCODE_CONFIG_FILE_ERROR &&
 		category != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION && category != ERRCODE_INTERNAL_ERROR;
 }
