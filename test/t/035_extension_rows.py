@@ -141,6 +141,26 @@ def definitions_get_the_sequence_values_of_the_origin(c):
 
 
 @test
+def a_script_sees_the_search_path_of_the_clients_login(c):
+    """PostGIS extends that path, and stores it for the database."""
+    with extension(c, "", "DO $$BEGIN EXECUTE format('ALTER DATABASE nodedb SET app.path = %L',"
+                   " (SELECT reset_val FROM pg_settings WHERE name = 'search_path')); END$$"):
+        c.execute(1, "ALTER DATABASE nodedb SET search_path = public, mine")
+        c.execute(1, UPDATE)
+        everywhere(c, "SHOW app.path", "public, mine")
+        make(c, "ALTER DATABASE nodedb RESET app.path", "ALTER DATABASE nodedb RESET search_path")
+
+
+@test
+def a_definition_with_the_position_of_a_sequence_is_refused(c):
+    for source in "a", "pg_sequences WHERE sequencename = 'a'":
+        with extension(c, "CREATE SEQUENCE a", "DO $$BEGIN EXECUTE format('CREATE SEQUENCE b"
+                       f" START %s', (SELECT coalesce(last_value, 1) FROM {source})); END$$"):
+            c.execute(1, "SELECT nextval('a'), nextval('a')")
+            assert "on some nodes only" in str(fails("0A000", c.execute, 1, UPDATE))
+
+
+@test
 def a_definition_with_a_random_value_is_refused(c):
     with extension(c, "CREATE TABLE a (id int)", "DO $$BEGIN EXECUTE"
                    " format('ALTER TABLE a ADD r float8 DEFAULT %s', random()); END$$"):

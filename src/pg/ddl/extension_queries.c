@@ -28,6 +28,7 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -50,6 +51,8 @@ static void note_plan(const PlannedStmt *plan)
 	foreach (cell, plan->relationOids)
 		if (IsSharedRelation(lfirst_oid(cell)))
 			reserve_shared_catalogs();
+		else if (get_rel_relkind(lfirst_oid(cell)) == RELKIND_SEQUENCE)
+			extension_effects_note_volatile();
 	extension_rows_note_plan(plan);
 }
 
@@ -69,11 +72,13 @@ void extension_queries_executor_start(QueryDesc *query, const ExecutorCall *call
 	executor_next(query, call);
 }
 
-/* Sequence functions return bigint, and replicas get their values. */
+/* The other sequence functions return bigint too, but replicas get their values. */
 static bool may_differ_between_nodes(Oid function)
 {
 	Oid language = GetSysCacheOid1(PROCOID, Anum_pg_proc_prolang, ObjectIdGetDatum(function));
 
+	if (function == F_PG_SEQUENCE_LAST_VALUE)
+		return true;
 	return (language == INTERNALlanguageId || language == ClanguageId) &&
 		   func_volatile(function) == PROVOLATILE_VOLATILE &&
 		   get_func_rettype(function) != VOIDOID && get_func_rettype(function) != INT8OID;

@@ -3,7 +3,8 @@
  * (extension_replay.h).
  *
  * A script can depend on its rules, foreign key actions and triggers, so it gets the origin's
- * session_replication_role.
+ * session_replication_role. It also gets the origin's reset value of search_path, which PostGIS
+ * extends and stores for the database.
  *
  * Invariants:
  * 1. A trigger function that belongs to no extension runs only at the origin. It may need the
@@ -31,8 +32,8 @@
 #include "commands/trigger.h"
 #include "utils/lsyscache.h"
 
-/* Returns NULL unless the script must run with the origin's session_replication_role. */
-static const char *find_trigger_role(Node *stmt, const List *results)
+/* Returns NULL unless the script must run with the origin's settings. */
+static const DdlResult *find_settings(Node *stmt, const List *results)
 {
 	const ListCell *cell;
 
@@ -41,17 +42,24 @@ static const char *find_trigger_role(Node *stmt, const List *results)
 		return NULL;
 	foreach (cell, results)
 		if (((const DdlResult *) lfirst(cell))->kind == RESULT_SCRIPT)
-			return ((const DdlResult *) lfirst(cell))->value;
+			return lfirst(cell);
 	return NULL;
+}
+
+/* The command has set the current path, which this source cannot replace. */
+static void set_reset_path(const char *path)
+{
+	SetConfigOption("search_path", path, PGC_SUSET, PGC_S_OVERRIDE);
 }
 
 void extension_replay_run(Node *stmt, const List *results, void (*run)(void *arg), void *arg)
 {
-	const char *role = find_trigger_role(stmt, results);
+	const DdlResult *origin = find_settings(stmt, results);
 	struct config_enum *setting;
+	const char *own_reset_path;
 	int own_reset_value;
 
-	if (role == NULL)
+	if (origin == NULL)
 	{
 		run(arg);
 		return;
@@ -59,10 +67,12 @@ void extension_replay_run(Node *stmt, const List *results, void (*run)(void *arg
 	extension_effects_reset();
 	setting = (struct config_enum *) setting_lookup("session_replication_role");
 	own_reset_value = setting->reset_val;
-	setting_save(setting->gen.name, role);
+	own_reset_path = pstrdup(GetConfigOptionResetString("search_path"));
+	setting_save(setting->gen.name, origin->value);
 	PG_TRY();
 	{
 		setting->reset_val = SESSION_REPLICATION_ROLE_ORIGIN; /* for a RESET in the script */
+		set_reset_path(origin->key);
 		/* Invariant 2. These calls discard what was queued, and change nothing else. */
 		AfterTriggerBeginSubXact();
 		run(arg);
@@ -72,6 +82,7 @@ void extension_replay_run(Node *stmt, const List *results, void (*run)(void *arg
 	PG_FINALLY();
 	{
 		setting->reset_val = own_reset_value;
+		set_reset_path(own_reset_path);
 	}
 	PG_END_TRY();
 }

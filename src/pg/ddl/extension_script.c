@@ -217,7 +217,7 @@ void script_describe(DdlCommand *c)
 						errmsg("nested %s is not supported",
 							   GetCommandTagName(CreateCommandTag(c->stmt)))));
 	if (ddl_is_extension(c->stmt) && cluster_runs_0_7())
-		results_add(c, RESULT_SCRIPT, "",
+		results_add(c, RESULT_SCRIPT, pstrdup(GetConfigOptionResetString("search_path")),
 					pstrdup(GetConfigOption("session_replication_role", false, false)));
 	if (is_in_script && current->has_result && changes_only_attributes(c->stmt) && !must_be_late(c))
 		results_add(c, RESULT_SCRIPT_STEP, "", psprintf(UINT64_FORMAT, current->trigger_step));

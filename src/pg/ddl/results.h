@@ -20,8 +20,9 @@ typedef enum DdlResultKind
 	RESULT_SETTING = 7,		/* name of a setting; its value */
 	RESULT_USER_CODE = 8,	/* both empty: the command builds an index that runs user code */
 	RESULT_FOLDS_UNUSED =
-		9,				/* both empty: only index builds need values of user code (folding.h) */
-	RESULT_SCRIPT = 10, /* empty; session_replication_role. Event triggers' records follow. */
+		9, /* both empty: only index builds need values of user code (folding.h) */
+	RESULT_SCRIPT =
+		10, /* search_path's reset value; session_replication_role. Also see extension_script.c. */
 	RESULT_SCRIPT_STEP = 11, /* empty; when the command runs in that script (extension_script.c) */
 	RESULT_NO_ADOPTION = 12, /* both empty: this IF NOT EXISTS does not end a concurrent build */
 	RESULT_ADOPTION = 13	 /* empty; the definition of the non-unique index that it adopts */
