@@ -61,16 +61,22 @@ def recycle_wal(c, node):
         local(c, node, statement)
 
 
+def is_log_full(c, notification_count):
+    return (attempt(c, 1, NOTIFY % notification_count) != "ok"
+            and "THE DISK OF THE LOG IS FULL" in local(c, 1, "SELECT nodedb.status()"))
+
+
 @long_test
 def drop_uses_the_reserve_of_a_full_log(c):
     make(c, "CREATE TABLE old (t text) WITH (fillfactor = 10)", FILL % ("old", 3000),
-         "CREATE DATABASE scratch")
+         "CREATE DATABASE scratch", "CREATE SEQUENCE leased CACHE 2")
     for node in c:
         recycle_wal(c, node)
     # The logs cannot be truncated while the guards do not report what is durable.
     guards = [int(local(c, node, "SELECT pid FROM pg_stat_activity "
                         "WHERE backend_type = 'nodedb guard'")) for node in c]
     with filled(DISKS.values(), RESERVE_MB * 0.9):
+        c.execute(1, "TRUNCATE note")  # opens the reserve, which the notifications must not take
         try:
             for guard in guards:
                 stop_when_idle(guard)
@@ -78,9 +84,11 @@ def drop_uses_the_reserve_of_a_full_log(c):
                 poll("a full log", lambda n=rows: write(c, 1, rows=n) != "ok", SECONDS, 0)
             # The log may have freed an old segment, and the tables' reserve then refuses the rows.
             for count in (200, 10, 1):
-                poll("a full log", lambda n=count: attempt(c, 1, NOTIFY % n) != "ok", SECONDS, 0)
-            equal("THE DISK OF THE LOG IS FULL" in local(c, 1, "SELECT nodedb.status()"), True)
-            c.execute(2, "SELECT pg_table_size('old')")  # commits a page mark
+                poll("a full log", lambda n=count: is_log_full(c, n), SECONDS, 0)
+            equal(min(free_mb(disk) for disk in DISKS.values()) > RESERVE_MB / 3, True)
+            # The worker that commits the page mark may still be waiting for another commit.
+            attempt(c, 2, "SET statement_timeout = 500; SELECT nextval('leased')")
+            c.execute(2, "SET nodedb.commit_timeout = 5000; SELECT pg_table_size('old')")
             c.execute(2, "DROP TABLE old")
         finally:
             for guard in guards:

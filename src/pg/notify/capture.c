@@ -18,6 +18,7 @@
 
 #include "capture/writeset.h"
 #include "session/session.h"
+#include "state/member/disk_space.h"
 
 #include "access/xact.h"
 #include "commands/async.h"
@@ -43,6 +44,7 @@ static void capture_notification(const char *channel, const char *payload)
 	if (!is_cluster_wide())
 		return;
 	session_before_utility();
+	disk_space_check_message();
 	writeset_notification(channel, payload);
 }
 

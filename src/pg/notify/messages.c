@@ -11,6 +11,7 @@
 #include "session/session.h"
 #include "shmem.h"
 #include "state/member/cluster_version.h"
+#include "state/member/disk_space.h"
 
 #include "utils/builtins.h"
 
@@ -30,6 +31,7 @@ Datum messages_emit(PG_FUNCTION_ARGS)
 		const bytea *content = PG_GETARG_BYTEA_PP(2);
 
 		session_before_utility();
+		disk_space_check_message();
 		writeset_message(text_to_cstring(PG_GETARG_TEXT_PP(1)), VARDATA_ANY(content),
 						 VARSIZE_ANY_EXHDR(content));
 	}

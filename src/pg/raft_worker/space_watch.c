@@ -239,6 +239,7 @@ void space_watch_turn(WireHealth *own)
 	own->frees_space = now_ms < pg_atomic_read_u64(&health->frees_space_until_ms);
 	reserve_is_open = (reserve_is_open || store_full(rw.store)) && any_member_frees_space(own) &&
 					  (store_full(rw.store) || disk_space_is_below_reserve(rw.dir, 1));
+	health->log_uses_reserve = reserve_is_open;
 	vfs_posix_open_reserve(rw.vfs, reserve_is_open);
 	vfs_posix_forbid_growth(rw.vfs, copy_needs_log_disk());
 

@@ -182,6 +182,7 @@ void page_marks_require(int64 epoch, bool may_fail)
 		!OidIsValid(marks_table()))
 		return;
 	size_notes_merge(request_key(), monotonic_us(), epoch);
+	disk_space_open_reserve(); /* the worker may be waiting for a full log in another commit */
 	database_workers_wake(WORKER_LEASES, databases_current_id(), DATABASE_WORK_BUILDS);
 	if (may_fail && is_strong_read())
 		await_mark(epoch);

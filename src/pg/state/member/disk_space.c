@@ -114,6 +114,15 @@ static bool needs_full_tablespace(Relation rel)
 	return needs;
 }
 
+void disk_space_check_message(void)
+{
+	if (nodedb_health != NULL && nodedb_health->log_uses_reserve && !is_freeing_space)
+		ereport(ERROR, (errcode(ERRCODE_DISK_FULL),
+						errmsg("could not write to the replicated log: no space left on device"),
+						errdetail("The remaining space is kept for commands that free some."),
+						errhint(DISK_SPACE_REMEDY)));
+}
+
 void disk_space_check_write(Relation rel)
 {
 	const char *exhausted = disk_space_exhausted();

@@ -35,6 +35,8 @@ extern const char *disk_space_exhausted(void);
 
 /* Call it before a row version is added. Raises 53100 if the table's nodes lack space. */
 extern void disk_space_check_write(Relation rel);
+/* Call it before a notification or a message is captured. Raises 53100 to save the log's reserve. */
+extern void disk_space_check_message(void);
 /* Call it before a row change is replayed. Raises 53100 if this node must wait for space. */
 extern void disk_space_check_replay(Relation rel);
 

@@ -59,6 +59,8 @@ typedef struct NodedbHealth
 	pg_atomic_uint32 full_group_count;
 	volatile bool group_lacks_space[ENTRY_GROUPS_MAX + 1];
 	volatile bool group_lacks_tablespace[ENTRY_GROUPS_MAX + 1];
+	volatile bool
+		log_uses_reserve; /* this node's log is full, and such a command runs on any node */
 	volatile bool tablespace_is_full; /* any of this node's */
 	pg_atomic_uint32 exhausted_disk;  /* an ExhaustedDisk */
 
