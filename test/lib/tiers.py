@@ -54,7 +54,8 @@ FAILURES = {
 }
 
 # The linters, the promises of compatibility, and the comparisons with a plain server.
-ALWAYS = ("lint *", "upgrade from *", "newer major", "suite regress on 3", "cluster 250_*",
+ALWAYS = ("pg access method",
+          "lint *", "upgrade from *", "newer major", "suite regress on 3", "cluster 250_*",
           "cluster 290_*")
 
 

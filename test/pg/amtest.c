@@ -24,6 +24,8 @@
 #include "state/member/disk_space.h"
 #include "ddl/catalog_guard.h"
 #include "ddl/ddl.h"
+#include "ddl/extension_effects.h"
+#include "ddl/extension_rows.h"
 #include "ddl/index_digest.h"
 #include "ddl/index_outdated.h"
 #include "ddl/index_unshared.h"
@@ -35,6 +37,7 @@
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
 #include "scale/keys/keys.h"
+#include "scope.h"
 #include "sequence/sequence.h"
 #include "session/local_writers.h"
 #include "session/read.h"
@@ -235,6 +238,10 @@ void wal_mark_row_applied(Relation rel)
 {
 }
 
+void origins_row_applied(Relation rel, TupleTableSlot *slot, bool is_deleted)
+{
+}
+
 void settings_row_applied(Relation rel)
 {
 }
@@ -274,7 +281,7 @@ bool truncate_capture(Relation rel)
 	return false;
 }
 
-void truncate_replay(Oid relid, uint8 flags)
+void truncate_replay(Oid relid, uint8 flags, bool is_repeated)
 {
 	elog(ERROR, "unexpected truncation");
 }
@@ -391,6 +398,24 @@ bool ddl_refills(void)
 }
 
 bool ddl_is_running(void)
+{
+	return false;
+}
+
+DdlScope ddl_relation_scope(Oid relid)
+{
+	return DDL_CLUSTER;
+}
+
+/* No extension's script runs here. */
+bool extension_effects_expect_rows;
+
+bool extension_effects_have_row(Oid relid, bool advances)
+{
+	return false;
+}
+
+bool extension_rows_note(Relation rel, bool changes)
 {
 	return false;
 }
