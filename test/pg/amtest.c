@@ -408,9 +408,9 @@ DdlScope ddl_relation_scope(Oid relid)
 }
 
 /* No extension's script runs here. */
-bool extension_effects_expect_rows;
+bool extension_effects_any_compared;
 
-bool extension_effects_have_row(Oid relid, bool advances)
+bool extension_effects_has_next_row(Oid relid, bool advances)
 {
 	return false;
 }

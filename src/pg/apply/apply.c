@@ -490,8 +490,8 @@ static void apply_record(ApplyBody *a, const char *data, Size len)
 		table = read_table(a, &r, op != 'L');
 		if (table == NULL || table->skipped)
 			return;
-		if (unlikely(extension_effects_expect_rows) &&
-			extension_effects_have_row(RelationGetRelid(table->rel), op == 'I'))
+		if (unlikely(extension_effects_any_compared) &&
+			extension_effects_has_next_row(RelationGetRelid(table->rel), op == 'I'))
 			return;
 		disk_space_check_replay(table->rel);
 	}

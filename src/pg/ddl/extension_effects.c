@@ -10,7 +10,7 @@
  * has a second checksum, of the schema changes that its functions and DO blocks have run.
  *
  * Invariants:
- * 1. A replica keeps the rows that the origin has too, so its change stream shows no others.
+ * 1. A replica keeps the rows that the origin has too, so its stream shows only the others.
  * 2. A replica fails if its tally differs, or if its script has changed a table that is not shipped.
  *    That needs a node copy if the transaction has committed.
  * 3. The tally is empty if the node has skipped the script, because it had the extension already.
@@ -66,7 +66,7 @@ static struct
 	List *compared; /* ComparedTable * */
 } effects;
 
-bool extension_effects_expect_rows;
+bool extension_effects_any_compared;
 
 static bool is_current(void)
 {
@@ -77,12 +77,12 @@ void extension_effects_reset(void)
 {
 	memset(&effects, 0, sizeof(effects));
 	effects.lxid = pg_lxid(MyProc);
-	extension_effects_expect_rows = false;
+	extension_effects_any_compared = false;
 }
 
 /* ---- while the script runs ---- */
 
-bool extension_effects_has_rows(Oid relid)
+bool extension_effects_is_replicated(Oid relid)
 {
 	char relkind = get_rel_relkind(relid);
 
@@ -105,15 +105,15 @@ List *extension_effects_changed(void)
 	return is_current() ? effects.changed : NIL;
 }
 
+/* Hashes names, because OIDs differ between nodes. `column` is 0 for the table itself. */
 static uint64 hash_object(Oid relid, int column, ObjectAccessType access)
 {
 	const char *name;
 	const char *column_name;
 
-	if (!extension_effects_has_rows(relid))
+	if (!extension_effects_is_replicated(relid))
 		return 0;
 	name = relation_qualified_name(relid);
-	/* The name of a dropped column has only its number. */
 	column_name = column > 0 ? get_attname(relid, (int16) column, true) : NULL;
 	name = psprintf("%s %s", name, column_name != NULL ? column_name : "");
 	return nd_checksum(name, strlen(name), access);
@@ -314,7 +314,7 @@ static bool compare_rows(Relation rel, const char *digests)
 	caller = MemoryContextSwitchTo(TopTransactionContext);
 	effects.compared = lappend(effects.compared, table);
 	MemoryContextSwitchTo(caller);
-	extension_effects_expect_rows = true;
+	extension_effects_any_compared = true;
 	return scan.has_deleted;
 }
 
@@ -373,7 +373,7 @@ void extension_effects_compare(const DdlRecord *r)
 		relation_close(rel, NoLock);
 	}
 	foreach (cell, unlisted)
-		if (extension_effects_has_rows(lfirst_oid(cell)))
+		if (extension_effects_is_replicated(lfirst_oid(cell)))
 			raise_different(psprintf("changed table \"%s\"", get_rel_name(lfirst_oid(cell))));
 }
 
@@ -387,12 +387,12 @@ static ComparedTable *find_compared(Oid relid)
 	return NULL;
 }
 
-bool extension_effects_keep_rows(Oid relid)
+bool extension_effects_was_compared(Oid relid)
 {
 	return find_compared(relid) != NULL;
 }
 
-bool extension_effects_have_row(Oid relid, bool advances)
+bool extension_effects_has_next_row(Oid relid, bool advances)
 {
 	ComparedTable *table = find_compared(relid);
 	bool is_here;

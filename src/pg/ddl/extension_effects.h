@@ -26,7 +26,7 @@ extern void extension_effects_note_object(ObjectAccessType access, Oid catalog, 
 /* After it: the relations whose rows it has changed. Some may be gone, or node-local. */
 extern List *extension_effects_changed(void);
 /* Whether this is an existing replicated table or materialized view. */
-extern bool extension_effects_has_rows(Oid relid);
+extern bool extension_effects_is_replicated(Oid relid);
 
 /* ---- at the origin ---- */
 
@@ -37,11 +37,11 @@ extern void extension_effects_record(const List *relids);
 
 /* Apply such a record, which deletes the rows that the origin lacks. */
 extern void extension_effects_compare(const struct DdlRecord *r);
-/* Whether that has happened to this table, so that it must not be emptied. */
-extern bool extension_effects_keep_rows(Oid relid);
-/* False unless a table may have been compared. */
-extern bool extension_effects_expect_rows;
+/* Whether the record has compared this table's rows, so that it must not be emptied. */
+extern bool extension_effects_was_compared(Oid relid);
+/* A quick test for the applier. It can remain true after an error. */
+extern bool extension_effects_any_compared;
 /* Whether the table already has the next row that is shipped. `advances` moves on to the next one. */
-extern bool extension_effects_have_row(Oid relid, bool advances);
+extern bool extension_effects_has_next_row(Oid relid, bool advances);
 
 #endif

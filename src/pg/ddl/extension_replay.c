@@ -46,7 +46,7 @@ static const DdlResult *find_settings(Node *stmt, const List *results)
 	return NULL;
 }
 
-/* The command has set the current path, which this source cannot replace. */
+/* This changes only the reset value, because the command has set the path from a higher source. */
 static void set_reset_path(const char *path)
 {
 	SetConfigOption("search_path", path, PGC_SUSET, PGC_S_OVERRIDE);

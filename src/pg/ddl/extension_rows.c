@@ -92,7 +92,7 @@ void extension_rows_note_plan(const PlannedStmt *plan)
 		const RangeTblEntry *entry = lfirst(cell);
 		FormData_pg_class form;
 
-		if (entry->rtekind != RTE_RELATION || !extension_effects_has_rows(entry->relid))
+		if (entry->rtekind != RTE_RELATION || !extension_effects_is_replicated(entry->relid))
 			continue;
 		exclude_writers(entry->relid,
 						entry->rellockmode == AccessShareLock ? ShareLock : ExclusiveLock);
@@ -113,7 +113,7 @@ static bool has_computed_rows(const ObjectAddress *object)
 	bool result;
 
 	if ((!is_default && object->classId != RelationRelationId) ||
-		!extension_effects_has_rows(object->objectId))
+		!extension_effects_is_replicated(object->objectId))
 		return false;
 	rel = relation_open(object->objectId, AccessShareLock);
 	if (is_default)
@@ -134,7 +134,7 @@ static List *find_changed(const DdlCommand *c)
 		if (has_computed_rows(lfirst(cell)))
 			extension_effects_note_rows(((ObjectAddress *) lfirst(cell))->objectId);
 	foreach (cell, extension_effects_changed())
-		if (extension_effects_has_rows(lfirst_oid(cell)))
+		if (extension_effects_is_replicated(lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
 	return relids;
 }

@@ -319,7 +319,7 @@ static void lock_in_order(void *arg)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
-		/* Each node's shard builder reads the table until the command takes its files. */
+		/* Readers may continue: each node's shard builder, and any client during a script. */
 		if (IsA(c->stmt, CallStmt) || ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
 		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));

@@ -92,7 +92,7 @@ void truncate_replay(Oid relid, uint8 flags, bool is_repeated)
 
 	if (!(flags & EMPTY_CONCURRENTLY))
 		empty_files(relid, is_repeated);
-	else if (!extension_effects_keep_rows(relid))
+	else if (!extension_effects_was_compared(relid))
 		truncate_delete_rows(relid);
 	rel = table_open(relid, NoLock);
 	if (rel->rd_rel->relkind == RELKIND_MATVIEW && RelationIsPopulated(rel) != is_populated)
