@@ -113,6 +113,21 @@ def a_plain_lsn_must_be_of_the_same_node(c):
 
 
 @test
+def a_published_confirmation_hides_no_commit_before_a_plain_lsn(c):
+    """The slot's row is in the first data group, which comes first in the order of a batch."""
+    published = "SELECT confirmed FROM nodedb.slots WHERE name = $1"
+    with new_slot(c, "published") as slot:
+        with paused(c, 1, "slots"):
+            insert(c, "t")
+            read(c, 1, "get", slot)
+            before = c.value(1, published, slot)
+            rows = insert(c, "tu")
+            lsn = c.value(1, "SELECT pg_current_wal_lsn()")
+        poll("the published confirmation", lambda: c.value(1, published, slot) != before)
+        equal(rows_in(read(c, 1, "get", slot, lsn)), rows)
+
+
+@test
 def sql_functions_and_streams_take_turns(c):
     """This is also how an administrator skips the transaction at which a consumer fails."""
     with new_slot(c, "mixed") as slot:

@@ -129,7 +129,7 @@ static void at_turn(void *arg)
 	pause_for_snapshots(*number);
 }
 
-static void write_barrier(void *number)
+void barrier_write(void)
 {
 	internal_run("INSERT INTO nodedb.stream_barrier AS b VALUES (true, 1)"
 				 " ON CONFLICT (id) DO UPDATE SET count = b.count + 1",
@@ -138,6 +138,11 @@ static void write_barrier(void *number)
 	parts_include_groups(bms_add_range(NULL, PLACEMENT_DEFAULT, (int) parts_groups()));
 	parts_add_placement_key(KEY_REL_ACCESS_SHARE);
 	wal_mark_as_barrier();
+}
+
+static void write_numbered_barrier(void *number)
+{
+	barrier_write();
 	commit_action_set(at_turn, number, false);
 }
 
@@ -146,7 +151,7 @@ uint64 barrier_commit(void)
 	uint64 number = 0;
 
 	background_begin();
-	session_internal(write_barrier, &number);
+	session_internal(write_numbered_barrier, &number);
 	background_commit();
 	/* Walsenders read only flushed WAL. */
 	XLogFlush(XactLastCommitEnd);

@@ -28,6 +28,8 @@ extern uint64 barrier_count(void);
 /* The sum of this node's watermarks, which no applied barrier's number exceeds. */
 extern uint64 barrier_watermark_sum(void);
 
+/* Make the current transaction a barrier. It may change only nodedb's tables. Requires SPI. */
+extern void barrier_write(void);
 /* In a background worker, outside a transaction: commit a barrier and return its number. */
 extern uint64 barrier_commit(void);
 

@@ -369,6 +369,19 @@ static void advance_local_slot(const Slot *slot, ReplicationSlot *here)
 }
 
 /*
+ * The update is a barrier, which would have to follow it anyway. As an ordinary transaction it would
+ * come first in its batch, and so stop a reader with a plain LSN ahead of earlier commits.
+ */
+static void write_confirmed(void *arg)
+{
+	Step *step = arg;
+
+	run_step(step);
+	if (step->rows > 0 && step->slot->uses_barriers)
+		barrier_write();
+}
+
+/*
  * Write the consumer's confirmed entry into the slot's row (invariant 4). Each such update is
  * itself a log entry, so the threshold keeps these updates from causing further ones.
  */
@@ -376,13 +389,17 @@ static void publish_confirmed(const Slot *slot)
 {
 	uint64 unpublished_max = is_thorough ? 2 * (uint64) n_slots + 2 : ENTRIES_UNPUBLISHED;
 	Confirmation confirmed = consumers_confirmed(slot->name, slot->made);
+	Step step = {slot, "UPDATE nodedb.slots SET confirmed = $2 WHERE name = $1 AND confirmed < $2",
+				 confirmed.entry, 0};
 
 	if (confirmed.entry > slot->confirmed &&
 		(confirmed.sent > slot->confirmed || slot->begins > slot->confirmed ||
 		 confirmed.entry - slot->confirmed > unpublished_max))
-		(void) in_transaction(
-			slot, "UPDATE nodedb.slots SET confirmed = $2 WHERE name = $1 AND confirmed < $2",
-			confirmed.entry);
+	{
+		background_begin();
+		session_internal(write_confirmed, &step);
+		background_commit();
+	}
 }
 
 static bool sync_slot(void *arg)
@@ -422,10 +439,11 @@ static bool sync_slot(void *arg)
 			slot, "UPDATE nodedb.slot_nodes SET begins = NULL WHERE slot = $1 AND node = $3", 0);
 	else
 	{
-		publish_confirmed(slot);
+		/* Publishing comes last, because a barrier fails while any data group has no majority. */
 		advance_local_slot(slot, here);
 		if (keeps_too_much(here))
 			give_up_slot(slot);
+		publish_confirmed(slot);
 	}
 	return true;
 }
