@@ -296,9 +296,18 @@ def a_bound_in_create_schema_sees_that_schema_and_its_owner(c):
 
 
 @test
-def toast_options_are_checked_if_only_other_nodes_have_a_toast_table(c):
-    make(c, "CREATE TABLE slimmed (id int, body text)", "ALTER TABLE slimmed DROP body",
-         "ALTER TABLE slimmed ADD r float8 DEFAULT random()")
+def a_rewrite_at_the_origin_alone_keeps_the_toast_options(c):
+    make(c, "CREATE TABLE tuned (id int, body text) WITH (toast.autovacuum_enabled = off)",
+         "ALTER TABLE tuned DROP body", "ALTER TABLE tuned ADD r float8 DEFAULT random()")
+    everywhere(c, "SELECT (SELECT reloptions FROM pg_class WHERE oid = t.reltoastrelid)"
+               " FROM pg_class t WHERE relname = 'tuned'", "{autovacuum_enabled=off}")
+    make(c, "DROP TABLE tuned")
+
+
+@test
+def toast_options_are_checked_without_a_toast_table(c):
+    """Release 0.6 may have left one on other nodes."""
+    make(c, "CREATE TABLE slimmed (id int)")
     c.stop(3)
     c.execute(2, "ALTER TABLE slimmed SET (toast.autovacuum_enabled = off)")
     try:

@@ -83,7 +83,7 @@ check_access_method(const FormData_pg_class *form, const AlterTableCmd *cmd)
 				 errhint("Retry the transaction.")));
 }
 
-/* PostgreSQL checks them only if there is a TOAST table, which a rewrite can drop on its origin alone. */
+/* PostgreSQL checks them only if there is a TOAST table, which release 0.6 could drop on one node alone. */
 static void
 check_toast_options(List *options)
 {

@@ -60,8 +60,8 @@ static Oid relation_toast_am(Relation rel)
 }
 
 /*
- * VACUUM FULL, CLUSTER and REFRESH rewrite a table on one node. They keep its TOAST table, because the other nodes may still have toasted
- * values, and a row that fits in a page there must fit here too (apply/apply_fit.h).
+ * A rewrite keeps the TOAST table, because it often runs on one node alone. The other nodes may still have toasted values, and a row that
+ * fits in a page there must fit here too (apply/apply_fit.h).
  */
 static bool relation_needs_toast_table(Relation rel)
 {
@@ -69,7 +69,7 @@ static bool relation_needs_toast_table(Relation rel)
 	FormData_pg_class form;
 
 	return tableam_heap->relation_needs_toast_table(rel) ||
-		(OidIsValid(original) && !apply_active && !ddl_is_running() && ddl_relation_scope(original) == DDL_CLUSTER &&
+		(OidIsValid(original) && ddl_relation_scope(original) == DDL_CLUSTER &&
 		 nodedb_pg_class(original, &form) && OidIsValid(form.reltoastrelid));
 }
 
