@@ -132,6 +132,24 @@ def a_constraint_that_fails_in_a_script_causes_a_copy(_):
 
 
 @test
+def a_catalog_row_that_fits_only_elsewhere_causes_a_copy(_):
+    """VACUUM FULL removes the column's missing value from pg_attribute on its own node."""
+    with cluster(nodes=3) as c:
+        noise = c.value(1, "SELECT string_agg(md5(g::text), '') FROM generate_series(1, 248) g")
+        roles = ["reader_%d" % n for n in range(100)]
+        make(c, "SET default_toast_compression = pglz;"
+             f"ALTER TABLE kept ADD wide text DEFAULT '{noise}'",
+             ";".join("CREATE ROLE " + role for role in roles))
+        for node in 1, 2:
+            c.execute(node, "VACUUM FULL kept")
+        miss(c, "GRANT SELECT (wide) ON kept TO " + ", ".join(roles))
+        c.start(3)
+        wait_status(c, "APPLIES NOTHING", "row is too big")
+        wait_repaired(c)
+        equal(c.value(3, "SELECT has_column_privilege('reader_9', 'kept', 'wide', 'SELECT')"), "t")
+
+
+@test
 def local_data_needs_a_command(_):
     with cluster(nodes=3) as c:
         keeps_local_data_and_names_the_command(c)

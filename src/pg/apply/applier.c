@@ -438,6 +438,8 @@ static bool ids_have_run_out(const ErrorData *edata)
 
 static Failure classify(const ErrorData *edata)
 {
+	if (ddl_code_has_failed && ddl_row_is_too_big(edata))
+		return FAILURE_UNCLEAR;
 	switch (edata->sqlerrcode)
 	{
 		case ERRCODE_INSUFFICIENT_PRIVILEGE: /* a table's owner lacks EXECUTE on an index function */

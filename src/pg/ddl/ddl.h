@@ -12,6 +12,8 @@
 extern void ddl_apply(const char *data, Size len);
 /* ddl_apply() sets this if the likely cause of its error is code that the command runs. The caller resets it. */
 extern bool ddl_code_has_failed;
+/* This error of a replay counts too. Rows differ in size between nodes, as after VACUUM FULL has removed a missing value from pg_attribute. */
+extern bool ddl_row_is_too_big(const ErrorData *error);
 /*
  * Before ddl_apply(), in the same memory context: pass its record, and then the body's next 'X' records while the result is true. If the body has not
  * arrived that far, start again later.

@@ -525,6 +525,12 @@ lacks_package(const ErrorData *error)
 		 strcmp(error->message_id, "extension \"%s\" is not available") == 0);
 }
 
+bool
+ddl_row_is_too_big(const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_PROGRAM_LIMIT_EXCEEDED && error->filename != NULL && strcmp(error->filename, "hio.c") == 0;
+}
+
 /*
  * A function in SQL or a procedural language adds a context to its errors, and all other code runs in an expression. A node copy would not
  * supply a missing file, and would hide that this node's rows violate a constraint or are damaged.
@@ -537,6 +543,8 @@ is_error_of_code(const ErrorData *error)
 	int			category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
 	bool		is_of_expression = function_calls_prepared != calls_before && (runs_script || !can_be_mended(code_of(error)));
 
+	if (ddl_row_is_too_big(error))
+		return true;
 	/* The origin's rows may satisfy the constraint only because of a trigger that a replica skips. */
 	if (runs_script && category == ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION)
 		return true;
