@@ -431,6 +431,18 @@ def set_tablespace_waits_for_writers_without_a_deadlock(c):
 
 
 @test
+def one_command_can_strip_a_column_and_drop_it(c):
+    with schema(c, "stripped", "CREATE TABLE item (t int PRIMARY KEY, a int NOT NULL DEFAULT 1,"
+                " b int GENERATED ALWAYS AS (t) STORED, k int NOT NULL DEFAULT 2)") as p:
+        p.shard("item")
+        p.fail("42703", "ALTER TABLE item DROP a, ALTER a DROP NOT NULL",
+               "ALTER TABLE item ALTER absent DROP DEFAULT, DROP IF EXISTS absent")
+        p.run("ALTER TABLE item ALTER a DROP NOT NULL, ALTER a DROP DEFAULT, DROP a,"
+              " ALTER k DROP NOT NULL", "ALTER TABLE item ALTER b DROP EXPRESSION, DROP b",
+              "INSERT INTO item VALUES (1, NULL), (2, DEFAULT)", "TABLE item")
+
+
+@test
 def a_definition_can_qualify_its_columns(c):
     with schema(c, "qualified", "CREATE TABLE item (t int PRIMARY KEY, n int);"
                 " INSERT INTO item SELECT g, g FROM generate_series(1, 9) g") as p:

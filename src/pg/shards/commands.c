@@ -164,6 +164,28 @@ static Oid run_rest(const UtilityCall *call, AlterTableStmt *stmt, AlterTableStm
 	return OidIsValid(relid) ? relid : RangeVarGetRelid(stmt->relation, NoLock, true);
 }
 
+/*
+ * Whether the subcommand removes a property of a column that a later one drops. PostgreSQL would drop
+ * the column from the shards first, and then fail on them.
+ */
+static bool is_superseded(const AlterTableStmt *stmt, int position)
+{
+	const AlterTableCmd *cmd = list_nth(stmt->cmds, position);
+	const ListCell *cell;
+
+	if (cmd->subtype != AT_DropNotNull && cmd->subtype != AT_DropExpression &&
+		(cmd->subtype != AT_ColumnDefault || cmd->def != NULL))
+		return false;
+	for_each_from(cell, stmt->cmds, position + 1)
+	{
+		const AlterTableCmd *later = lfirst(cell);
+
+		if (later->subtype == AT_DropColumn && strcmp(later->name, cmd->name) == 0)
+			return get_attnum(RangeVarGetRelid(stmt->relation, NoLock, true), cmd->name) > 0;
+	}
+	return false;
+}
+
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
@@ -183,10 +205,11 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
 			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
-		if (!is_replaced(cmd))
+		if (!is_replaced(cmd) && !is_superseded(stmt, foreach_current_index(cell)))
 			rest.cmds = lappend(rest.cmds, cmd);
 	}
-	if (for_shards == NIL || !is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
+	if ((for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds)) ||
+		!is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
 	relid = run_rest(call, stmt, &rest);
