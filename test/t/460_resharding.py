@@ -307,6 +307,49 @@ def the_switch_waits_for_a_long_reader_without_blocking_writers(c):
     check_rows(c)
 
 
+def ends_in_a_deadlock_error(c, sql, meanwhile=None):
+    """A reader postpones the switch and runs `sql`. It or the other command waits for the call."""
+    count = next_count(c)
+    with Session(c, 2, "BEGIN; TABLE balance; SELECT pg_sleep(0.5)") as reader, \
+            Session(c, 1, "SELECT pg_advisory_lock(7)") as caller, Session(c, 3) as other:
+        caller.start("SELECT nodedb.change_shard_count('account', %d)" % count)
+        poll("the report of the reader", lambda: c.value(
+            1, "SELECT bool_and(state = 'ready') AND count(message) > 0"
+            " FROM nodedb.shard_builds WHERE node_id > 0") == "t", SECONDS)
+        if meanwhile:
+            other.start(meanwhile.format(table=c.value(
+                1, "SELECT table_name FROM nodedb.shard_builds WHERE node_id = 1")))
+            poll("the other command's wait", lambda: c.execute(
+                3, "SELECT FROM nodedb.locks WHERE relation IS NOT NULL OR pid = $1", other.pid))
+        else:
+            other.start("SELECT")
+        reader.start(sql + "; COMMIT")
+        outcome = caller.end(2 * SECONDS)
+        caller.start("SELECT pg_advisory_unlock_all()")
+        outcomes = {outcome, caller.end(), reader.end(), other.end()}
+        assert "ok" in outcomes and outcomes <= {"ok", "40P01", "40001"}, outcomes
+    await_end(c)
+    c.execute(1, "SELECT nodedb.change_shard_count('account', $1)", count)
+    check_rows(c)
+
+
+@test
+def a_reader_that_waits_for_the_caller_does_not_postpone_the_switch_for_ever(c):
+    ends_in_a_deadlock_error(c, "SELECT pg_advisory_xact_lock(7)")
+
+
+@long_test
+def neither_does_one_that_waits_for_a_concurrent_index_build(c):
+    make(c, "CREATE TABLE apart (n int)")
+    ends_in_a_deadlock_error(c, "LOCK apart IN SHARE MODE", "CREATE INDEX CONCURRENTLY ON apart (n)")
+    make(c, "DROP TABLE apart")
+
+
+@long_test
+def neither_does_a_concurrent_reindex_that_waits_for_the_builder(c):
+    ends_in_a_deadlock_error(c, "SELECT", "REINDEX TABLE CONCURRENTLY {table}")
+
+
 @long_test
 def a_canceled_call_stops_and_can_be_repeated(c):
     before = count_shards(c, "account")

@@ -17,7 +17,6 @@
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
-#include "state/replica/cluster_snapshot_internal.h"
 #include "state/worker/database_workers.h"
 #include "parallel.h"
 #include "scale/remote/link_port.h"
@@ -420,19 +419,18 @@ static bool serves_an_upgrade(const Collection *c, uint32 pid)
 	return false;
 }
 
-/* A concurrent index build waits for the users of older cluster snapshots (session/materialize.c). */
-static void add_edge_to_snapshot_user(PGPROC *proc, const LockWait *wait)
+/* See lock_waiting_for_process(). */
+static void add_edge_to_named_blocker(PGPROC *proc, const LockWait *wait)
 {
-	SnapshotUser user;
+	LockSlot *slot = &lock_slots[Max(0, pg_backend(proc))];
+	LockEdge edge = {.waiter_node = nodedb_shared->self, .waiter_pid = wait->pid};
 
-	SpinLockAcquire(&cluster_snapshot_table->lock);
-	user = cluster_snapshot_users[Max(0, pg_backend(proc))];
-	SpinLockRelease(&cluster_snapshot_table->lock);
-	if (user.wait_id == wait->id && user.blocker_pid != 0)
-		add_edge((LockEdge){.waiter_node = nodedb_shared->self,
-							.waiter_pid = wait->pid,
-							.blocker_node = user.blocker_node,
-							.blocker_pid = user.blocker_pid});
+	SpinLockAcquire(&slot->lock);
+	edge.blocker_node = slot->blocker_node;
+	edge.blocker_pid = slot->wait.id == wait->id ? slot->blocker_pid : 0;
+	SpinLockRelease(&slot->lock);
+	if (edge.blocker_pid != 0)
+		add_edge(edge);
 }
 
 static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
@@ -464,7 +462,7 @@ static void add_process(const Collection *c, PGPROC *proc, TimestampTz now)
 						.blocker_node = nodedb_shared->self,
 						.blocker_pid = wait.pid,
 						.flags = LOCKS_EDGE_BRANCH});
-	add_edge_to_snapshot_user(proc, &wait);
+	add_edge_to_named_blocker(proc, &wait);
 	wait.age_ms = (uint32) age_ms(&wait, now);
 	lock_shared->waits[lock_shared->wait_count++] = wait;
 }

@@ -101,9 +101,11 @@ typedef struct LockSlot
 	LockReply reply;	   /* raft worker */
 	uint64 released_token; /* raft worker, like the next */
 	uint32 released_count;
-	LockWait wait;	   /* backend: id is the start time, or 0 while it waits for no cluster lock */
-	LockSpec last_row; /* backend: the row that it last gave to heap, for nodedb.locks */
-	int wait_pid;	   /* backend: whose `wait` and `last_row` these are */
+	LockWait wait; /* backend: id is the start time, or 0 while it waits for no cluster lock */
+	NdNodeId blocker_node;	   /* backend: of a wait that names its blocker */
+	uint32 blocker_pid;		   /* likewise; otherwise 0 */
+	LockSpec last_row;		   /* backend: the row that it last gave to heap, for nodedb.locks */
+	int wait_pid;			   /* backend: whose `wait` and `last_row` these are */
 	LockOwnerId awaited_owner; /* backend: it waits for this transaction's end (holders.h), or 0 */
 	uint64 verdict_id;		   /* guard: the wait that the next field is about; 0: none */
 	LockVerdict verdict;

@@ -18,6 +18,8 @@
 #define DEADLOCK_HINT "Retry the transaction."
 
 static LockWait current; /* id 0: none */
+static NdNodeId blocker_node;
+static uint32 blocker_pid;
 static SubTransactionId began_in;
 static bool logged;
 static uint64 wait_count;
@@ -33,6 +35,8 @@ static const char *awaited_object(void)
 			return "a table lock";
 		case LOCK_WAIT_ADVISORY:
 			return "an advisory lock";
+		case LOCK_WAIT_OTHER:
+			return "another transaction";
 		default:
 			return "a reservation";
 	}
@@ -44,7 +48,10 @@ static void publish_wait(void)
 
 	SpinLockAcquire(&slot->lock);
 	slot->wait = current;
-	if (current.id == 0 || current.timeout_ms != LOCKS_YIELDING)
+	slot->blocker_node = blocker_node;
+	slot->blocker_pid = blocker_pid;
+	if (current.id == 0 ||
+		(current.timeout_ms != LOCKS_YIELDING && current.timeout_ms != LOCKS_PREFERRED))
 		slot->wait.timeout_ms = (uint32) DeadlockTimeout;
 	slot->wait_pid = MyProcPid;
 	SpinLockRelease(&slot->lock);
@@ -63,6 +70,16 @@ void lock_waiting_begin(LockWait wait)
 	publish_wait();
 }
 
+void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid)
+{
+	if (current.id != 0 && node == blocker_node && pid == blocker_pid)
+		return;
+	lock_waiting_end();
+	blocker_node = node;
+	blocker_pid = pid;
+	lock_waiting_begin(wait);
+}
+
 uint64 lock_waiting_count(void)
 {
 	return wait_count;
@@ -79,6 +96,7 @@ void lock_waiting_end(void)
 	if (current.id == 0)
 		return;
 	current.id = 0;
+	blocker_pid = 0;
 	publish_wait();
 }
 

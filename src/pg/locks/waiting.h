@@ -11,9 +11,12 @@
 
 /*
  * Shows the deadlock detector and nodedb.locks that this backend waits. Only kind, number, alias,
- * mode, table, key and LOCKS_YIELDING are used. Nothing changes if it is waiting already.
+ * mode, table, key, LOCKS_YIELDING and LOCKS_PREFERRED are used. Nothing changes if it is waiting
+ * already.
  */
 extern void lock_waiting_begin(LockWait wait);
+/* Likewise, for a wait that no lock represents. As in PostgreSQL, a new blocker begins a new wait. */
+extern void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid);
 
 /* How many waits this process has begun. */
 extern uint64 lock_waiting_count(void);

@@ -429,23 +429,16 @@ static bool may_have_user(Asker *asker)
 	return asker->pid != 0;
 }
 
-/* As in PostgreSQL, each blocker is a wait of its own. apply/wait_graph.c reports the edge. */
 static void begin_wait_for(const Asker *blocker)
 {
-	SnapshotUser *user = &cluster_snapshot_users[pg_backend(MyProc)];
 	const LockSlot *slot = &lock_slots[pg_backend(MyProc)];
 	LockSpec index = locks_is_table_mode(slot->last_row.mode) ? slot->last_row : (LockSpec){0};
 
-	lock_waiting_end();
-	lock_waiting_begin((LockWait){.kind = LOCK_WAIT_TABLE,
-								  .mode = KEY_REL_SHARE_UPDATE_EXCLUSIVE,
-								  .table = index.table,
-								  .key = index.key});
-	SpinLockAcquire(&cluster_snapshot_table->lock);
-	user->wait_id = slot->wait.id;
-	user->blocker_node = blocker->node;
-	user->blocker_pid = blocker->pid;
-	SpinLockRelease(&cluster_snapshot_table->lock);
+	lock_waiting_for_process((LockWait){.kind = LOCK_WAIT_TABLE,
+										.mode = KEY_REL_SHARE_UPDATE_EXCLUSIVE,
+										.table = index.table,
+										.key = index.key},
+							 blocker->node, blocker->pid);
 }
 
 /* A hold names no process or database, so this asks the nodes. The holds of a silent one expire. */
@@ -454,7 +447,6 @@ void cluster_snapshot_wait_for_older(void)
 	SnapshotHolder newest = {.hold = snapshot_history_newest_hold()};
 	Asker askers[lengthof(nodedb_shared->members)];
 	uint32 count = list_askers(askers);
-	Asker awaited = {0};
 
 	while (snapshot_history_is_held(&newest))
 	{
@@ -469,9 +461,7 @@ void cluster_snapshot_wait_for_older(void)
 			break;
 		while (blocker->pid == 0 && blocker < &askers[count - 1])
 			blocker++;
-		if (blocker->node != awaited.node || blocker->pid != awaited.pid)
-			begin_wait_for(blocker);
-		awaited = *blocker;
+		begin_wait_for(blocker);
 		(void) lock_waiting_check();
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}

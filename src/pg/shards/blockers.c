@@ -56,14 +56,14 @@ static bool cancel_autovacuum(int pid)
 		   ((proc->statusFlags & PROC_VACUUM_FOR_WRAPAROUND) == 0 && kill(pid, SIGINT) == 0);
 }
 
-/* nodedb's other workers give way. */
+/* A branch is reported as its coordinator, by that node. nodedb's other workers give way. */
 static bool keeps_its_locks(const PgBackendStatus *backend)
 {
 	WorkerKind kind = worker_kind_of(backend->st_procpid);
 
 	if (backend->st_backendType == B_AUTOVAC_WORKER)
 		return !cancel_autovacuum(backend->st_procpid);
-	return kind == WORKER_NONE || kind == WORKER_BRANCH || kind == WORKER_STATISTICS;
+	return kind == WORKER_NONE || kind == WORKER_STATISTICS;
 }
 
 int ddl_shards_find_blocker(Oid relid, TimestampTz *blocked_since)

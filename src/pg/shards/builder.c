@@ -14,6 +14,8 @@
 #include "shards.h"
 #include "online.h"
 #include "queue.h"
+#include "locks/waiting.h"
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
 
@@ -235,6 +237,7 @@ hand_over(ShardsCopy *c)
 					 errmsg("the schema change that was to use the prepared shards failed")));
 		sleep_ms(TransactionIdIsValid(xid) ? 0 : POLL_MS);
 	} while (!TransactionIdIsValid(xid));
+	lock_waiting_end();
 	ddl_shards_copy_check(c);
 	STOP_EVENT("shards-locked");
 	(void) ddl_shards_copy_pass(c);
@@ -315,6 +318,17 @@ follow(ShardsCopy *c)
 	}
 }
 
+/* A concurrent index build can wait for this transaction, which ends only with the session's schema change. */
+static void
+begin_wait_for_session(const ShardsJob *job)
+{
+	char	   *at;
+	NdNodeId	node = (NdNodeId) strtoul(job->session, &at, 10);
+
+	(void) strtoul(at + 1, &at, 10);	/* the incarnation */
+	lock_waiting_for_process((LockWait) {.kind = LOCK_WAIT_OTHER, .mode = KEY_REL_SHARE, .timeout_ms = LOCKS_PREFERRED}, node, (uint32) strtoul(at + 1, NULL, 10));
+}
+
 static void
 build(const ShardsJob *job)
 {
@@ -344,6 +358,8 @@ build(const ShardsJob *job)
 	ddl_shards_set_phase(SHARDS_FOLLOWING);
 	/* From here on the builder waits for the schema change, which enforces its own timeout. */
 	SetConfigOption("lock_timeout", "0", PGC_SUSET, PGC_S_SESSION);
+	if (cluster_runs_0_7())
+		begin_wait_for_session(job);
 	follow(c);
 	hand_over(c);
 }

@@ -20,12 +20,14 @@
 
 #include "ddl/gather.h"
 #include "internal.h"
+#include "locks/waiting.h"
 #include "session/session.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "state/replica/regroup.h"
 #include "state/worker/background.h"
 #include "state/worker/database_workers.h"
+#include "state/worker/databases_run.h"
 #include "state/worker/worker_session.h"
 #include "stop_event.h"
 #include "util/setting_save.h"
@@ -331,9 +333,18 @@ static void run_stored_step(void *call)
 	session_internal(delete_step, call);
 }
 
+/* The worker may wait for a transaction that waits for the driver's snapshot or advisory locks. */
+static void begin_wait_for_worker(pid_t pid)
+{
+	lock_waiting_for_process(
+		(LockWait){.kind = LOCK_WAIT_OTHER, .mode = KEY_REL_SHARE, .timeout_ms = LOCKS_PREFERRED},
+		nodedb_shared->self, (uint32) pid);
+}
+
 static void call_step_worker(void *call)
 {
-	databases_run(MyDatabaseId, run_stored_step, call, sizeof(StepCall));
+	databases_run_watched(run_stored_step, call, sizeof(StepCall), begin_wait_for_worker);
+	lock_waiting_end();
 }
 
 static bool is_conflict(const ErrorData *error)

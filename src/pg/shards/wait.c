@@ -17,6 +17,7 @@
 #include "partitioned.h"
 #include "queue.h"
 
+#include "locks/waiting.h"
 #include "state/member/major_upgrade.h"
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
@@ -63,6 +64,7 @@ typedef struct Wait
 	int64		rows;			/* of this session, in nodedb.shard_builds */
 	int64		open;			/* nodes that are waited for */
 	char	   *failed;			/* "node: reason"; NULL: none */
+	int64		blocker;		/* a transaction that postpones the switch, as node << 32 | pid; 0: none */
 } Wait;
 
 static bool wanting = false;	/* this transaction does */
@@ -116,14 +118,31 @@ look(void *arg)
 
 	if (SPI_execute_with_args("SELECT pg_catalog.count(*), pg_catalog.count(*) FILTER (WHERE (b.state NOT IN ('ready', 'failed') OR $3 AND b.message IS NOT NULL)"
 							  " AND (n.connected AND b.node_id <> ALL ($2) OR n.is_self)),"
-							  " pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) FILTER (WHERE b.state = 'failed')"
+							  " pg_catalog.min(coalesce(n.name, b.node_id::pg_catalog.text) || ': ' || b.message) FILTER (WHERE b.state = 'failed'),"
+							  " coalesce(pg_catalog.min((b.node_id::pg_catalog.int8 << 32) + pg_catalog.substring(b.message, '[0-9]+$')::pg_catalog.int8)"
+							  " FILTER (WHERE $3 AND b.state = 'ready' AND n.connected), 0)"
 							  " FROM nodedb.shard_builds b LEFT JOIN nodedb.nodes n ON n.node_id = b.node_id WHERE b.session = $1 AND b.node_id >= 0",
 							  3, types, values, NULL, true, 1) != SPI_OK_SELECT || SPI_processed != 1)
 		elog(ERROR, "nodedb: could not read nodedb.shard_builds");
 	w->rows = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &isnull));
 	w->open = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &isnull));
+	w->blocker = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 4, &isnull));
 	failed = SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 3);
 	w->failed = failed == NULL ? NULL : MemoryContextStrdup(w->context, failed);
+}
+
+/* The blocker may in turn wait for this session or for a builder. The sharding then fails, and not the application. */
+static void
+check_deadlock(const Wait *w)
+{
+	if (w->blocker == 0 || !cluster_runs_0_7())
+	{
+		lock_waiting_end();
+		return;
+	}
+	lock_waiting_for_process((LockWait) {.kind = LOCK_WAIT_OTHER, .mode = KEY_REL_ACCESS_EXCLUSIVE, .timeout_ms = LOCKS_YIELDING},
+							 (NdNodeId) (w->blocker >> 32), (uint32) w->blocker);
+	(void) lock_waiting_check();
 }
 
 static void
@@ -140,6 +159,7 @@ sleep_and_look(Wait *w)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	session_internal(look, w);
 	PopActiveSnapshot();
+	check_deadlock(w);
 }
 
 void
@@ -185,6 +205,7 @@ ddl_shards_prepare(const Sharding *p, bool awaits_blockers)
 					 errdetail("Node %s", w->failed),
 					 errhint("Nothing has been changed. Check that node's server log, and try again.")));
 	} while (!announced || w->open > 0);
+	lock_waiting_end();
 	dsm_detach(w->description);
 	STOP_EVENT("shards-ready");
 }

@@ -60,11 +60,6 @@ typedef struct SnapshotUser
 	uint64 oldest; /* the lowest number among the places that it references, or 0 */
 	Oid database;  /* the database ID */
 	int pid;
-
-	/* While its wait has this ID, its index build waits for this other user. */
-	uint64 wait_id;
-	NdNodeId blocker_node;
-	uint32 blocker_pid;
 } SnapshotUser;
 
 extern SnapshotUser *cluster_snapshot_users;

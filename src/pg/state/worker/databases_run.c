@@ -113,7 +113,7 @@ static void report_result(const DatabaseCall *call, const char *detail, Oid data
 }
 
 static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
-						   Size size, Size detail_size)
+						   Size size, Size detail_size, void (*started)(pid_t pid))
 {
 	const char *session = worker_own_kind() == WORKER_NONE ? worker_session_describe(true) : "";
 	Size detail_at = size + strlen(session) + 1;
@@ -138,6 +138,8 @@ static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void 
 	{
 		pid_t pid;
 
+		if (started != NULL && WaitForBackgroundWorkerStartup(worker, &pid) == BGWH_STARTED)
+			started(pid);
 		/* A caller without a database is not notified. */
 		while (!OidIsValid(MyDatabaseId) && GetBackgroundWorkerPid(worker, &pid) != BGWH_STOPPED)
 			background_sleep(POLL_MS);
@@ -158,13 +160,19 @@ static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void 
 void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
 					  Size size)
 {
-	call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES);
+	call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES, NULL);
+}
+
+void databases_run_watched(void (*function)(void *arg), void *arg, Size size,
+						   void (*started)(pid_t pid))
+{
+	call_in_worker(WORKER_DATABASE_TASK, MyDatabaseId, function, arg, size, MESSAGE_BYTES, started);
 }
 
 void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg, Size size,
 							   Size detail_size)
 {
-	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, detail_size);
+	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, detail_size, NULL);
 }
 
 void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size)

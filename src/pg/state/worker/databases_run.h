@@ -1,5 +1,5 @@
 /*
- * databases_run.h: the form of databases_run() for errors with a long detail.
+ * databases_run.h: less common forms of databases_run().
  */
 #ifndef NODEDB_DATABASES_RUN_H
 #define NODEDB_DATABASES_RUN_H
@@ -9,5 +9,8 @@
 /* The call reserves `detail_size` bytes of shared memory for the detail. */
 extern void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg,
 									  Size size, Size detail_size);
+/* Runs the function in this database, and tells the caller the worker's process ID. */
+extern void databases_run_watched(void (*function)(void *arg), void *arg, Size size,
+								  void (*started)(pid_t pid));
 
 #endif
