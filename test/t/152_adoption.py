@@ -14,6 +14,7 @@ import cli
 from cluster import BIN, USER, as_postgres
 import initdb
 import manual
+from postgres import MAJOR
 from scenario import Session, release, stopped
 
 setup(nodes=2, initialize=False)
@@ -178,6 +179,38 @@ def a_session_keeps_its_advisory_lock_when_the_server_leaves(_):
         equal(c.value(1, "SELECT pg_try_advisory_lock(7)"), "t")
         session.execute("DISCARD ALL")
         c.leave_broken("the server has left the cluster")
+
+
+@test
+def a_waiter_gets_its_advisory_lock_while_the_server_leaves(_):
+    with Cluster(nodes=1, scope="server") as c, c.connect(1) as holder, c.connect(1) as waiter, \
+            Session(c, 1, "SET nodedb.stop_at = 'leaving-converted'") as admin:
+        holder.execute("SELECT pg_advisory_lock(7)")
+        waiter.send("SELECT pg_advisory_lock(7)")
+        poll("the wait", lambda: c.execute(
+            1, "SELECT FROM nodedb.advisory_locks WHERE NOT granted"))
+        admin.start("SELECT nodedb.leave_cluster()")
+        stopped(c, 1, "leaving-converted")
+        release(c, 1, "leaving-converted")
+        poll("the wait for transactions", lambda: "node1" not in c.value(
+            1, "SELECT nodedb.status()"))
+        holder.execute("SELECT pg_advisory_unlock(7)")
+        waiter.result(60)
+        equal(admin.end(), "ok")
+        equal(holder.value("SELECT pg_try_advisory_lock(7)"), "f")
+        c.leave_broken("the server has left the cluster")
+
+
+if MAJOR < 16:  # later versions refuse the rule
+    @test
+    def a_view_that_was_a_table_does_not_keep_the_extension(_):
+        with Cluster(nodes=1, scope="server") as c:
+            c.execute(1, "CREATE TABLE shell (id int);"
+                      'CREATE RULE "_RETURN" AS ON SELECT TO shell DO INSTEAD SELECT 7 AS id')
+            c.execute(1, "SELECT nodedb.leave_cluster()")
+            c.execute(1, "DROP EXTENSION nodedb")
+            equal(c.value(1, "TABLE shell"), "7")
+            c.leave_broken("the server has left the cluster")
 
 
 @long_test

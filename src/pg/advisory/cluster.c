@@ -212,7 +212,7 @@ static SlotState await_answer(EntryKey *lock)
 		bool queued = lock != NULL && session_reserve_waited();
 		long sleep_ms = RECHECK_MS;
 
-		if (is_answer(state))
+		if (is_answer(state) || (lock != NULL && adoption_has_left()))
 		{
 			lock_waiting_end();
 			return state;
@@ -430,12 +430,15 @@ static bool is_granted(SlotState state, bool others, bool *again)
 static bool request_lock(EntryKey *lock, bool wait, bool others, bool *again)
 {
 	NdBuf request;
+	SlotState state;
 
 	encode_request(&request, lock, 1, wait ? ENTRY_LOCK_WAIT : ENTRY_LOCK_TRY);
 	if (request.failed)
 		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY), errmsg("out of memory")));
 	commit_ask(ENTRY_RESERVE, NODE_LOCK_GROUP, &request);
-	return is_granted(await_answer(wait ? lock : NULL), others, again);
+	state = await_answer(wait ? lock : NULL);
+	*again = false;
+	return !adoption_has_left() && is_granted(state, others, again);
 }
 
 bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token)
@@ -470,6 +473,13 @@ bool cluster_take(EntryKey lock, bool wait, bool others, uint64 *token)
 		PG_END_TRY();
 		if (once_more)
 			mine.id.node = 0;
+	}
+	/* On a server that has left its cluster meanwhile, only the local locks count. */
+	if (!granted && adoption_has_left())
+	{
+		release_async(&lock, 1, others);
+		*token = 1;
+		return true;
 	}
 	if (granted)
 		lock_sessions_set(mine.id.counter, true);

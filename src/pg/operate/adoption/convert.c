@@ -25,6 +25,7 @@
 
 #include "access/xact.h"
 #include "catalog/dependency.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_foreign_data_wrapper.h"
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_proc.h"
@@ -388,11 +389,26 @@ static void release_relation(Oid relid)
 		set_local_label(relid, true);
 }
 
+/* CREATE RULE "_RETURN" turns a table into a view, which still depends on the access method. */
+static void release_former_tables(void)
+{
+	ListCell *cell;
+
+	foreach (cell, objects_query(psprintf(
+					   "SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_depend d"
+					   " ON d.classid = c.tableoid AND d.objid = c.oid WHERE c.relkind = 'v'"
+					   " AND d.refclassid = '%u' AND d.refobjid = '%u'",
+					   AccessMethodRelationId, nodedb_am_oid())))
+		(void) deleteDependencyRecordsForClass(RelationRelationId, lfirst_oid(cell),
+											   AccessMethodRelationId, DEPENDENCY_NORMAL);
+}
+
 void convert_to_heap(void *arg)
 {
 	begin_pass();
 	if (!OidIsValid(nodedb_am_oid()))
 		return;
+	release_former_tables();
 	convert_relations(
 		arg, "converting relations to heap",
 		psprintf("NOT %s AND (c.relam = '%u' OR c.relkind IN ('S', 'p')"
