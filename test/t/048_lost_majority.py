@@ -107,6 +107,23 @@ def sequences_pass_the_values_whose_leases_are_lost(_):
 
 
 @test
+def the_new_cluster_drops_an_unfinished_concurrent_index(_):
+    with new_cluster() as c:
+        make_tables(c)
+        with c.connect(2) as writer, c.connect(3) as builder:
+            writer.execute("BEGIN; INSERT INTO one DEFAULT VALUES")
+            builder.send("CREATE UNIQUE INDEX CONCURRENTLY half ON one (id)")
+            poll("the index", lambda: local(c, 3, "SELECT to_regclass('half')"))
+            lose_others(c)
+            c.restart(3)
+        local(c, 3, ABANDON)
+        adopt(c)
+        poll("the end of the build", lambda: not c.execute(1, "TABLE nodedb.index_builds"))
+        equal(c.value(1, "SELECT to_regclass('half')"), None)
+        c.execute(1, "CREATE UNIQUE INDEX CONCURRENTLY half ON one (id)")
+
+
+@test
 def a_locked_table_does_not_prevent_the_recovery(_):
     with new_cluster() as c:
         make_tables(c)

@@ -11,6 +11,7 @@
 #include "state/member/listen_address.h"
 #include "state/member/witness.h"
 
+#include "ddl/ddl.h"
 #include "operate/adoption/adoption.h"
 #include "state/member/damage.h"
 #include "state/member/databases.h"
@@ -166,6 +167,7 @@ static NodedbCommand *begin_adoption(bool is_part)
 	point = is_part ? find_restore_point(&applied) : NULL;
 	if (!is_part && applied.data_groups > 1)
 		adoption_advance_sequences();
+	databases_run_in_each(ddl_abandon_builds, NULL, 0);
 	c = command_begin();
 	refuse_member();
 	c->data_groups = applied.data_groups;

@@ -45,6 +45,8 @@ extern void ddl_reserve_schema(void);
 extern bool ddl_start_builder(void);
 /* The same for nodedb.shard_builds (shards/wait.c). */
 extern bool ddl_start_shard_builder(void);
+/* For databases_run(), on a restored server: leave the former cluster's concurrent index builds to the new cluster's first node, which drops them. */
+extern void ddl_abandon_builds(void *unused);
 /* Tell the other nodes which extensions are installed on this one; inside a transaction. A chore of the lease worker. */
 extern bool ddl_publish_extensions(void);	/* true: done */
 

@@ -59,6 +59,7 @@
 #include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/latch_sleep.h"
+#include "util/process_mode.h"
 #include "util/restarts.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
@@ -1807,6 +1808,24 @@ static void fail_build(Build *b, char *message)
 {
 	b->failed = message;
 	session_internal(note_end, b);
+}
+
+static void disown_builds(void *arg)
+{
+	internal_run("DELETE FROM nodedb.index_builds b WHERE node_id = 0 OR node_id > (SELECT"
+				 " min(node_id) FROM nodedb.index_builds o"
+				 " WHERE o.schema = b.schema AND o.name = b.name AND o.node_id > 0)",
+				 NULL);
+	internal_run("UPDATE nodedb.index_builds SET node_id = 1, state = 'unwanted'", NULL);
+}
+
+void ddl_abandon_builds(void *unused)
+{
+	if (!OidIsValid(nodedb_am_oid()))
+		return;
+	apply_active = true;
+	session_internal(disown_builds, NULL);
+	ForceSyncCommit();
 }
 
 /* In a transaction. True: there is no work left for a builder. */
