@@ -230,6 +230,21 @@ def a_call_that_waits_for_a_move_does_not_block_a_concurrent_reindex(c):
         admin.result()
 
 
+@test
+def nor_a_reindex_that_was_waiting_before_the_move_began(c):
+    arrange(c)
+    with c.connect(1) as gate, c.connect(1) as admin, c.connect(1) as builder:
+        gate.execute("SELECT pg_advisory_lock(7)")
+        admin.send("SELECT nodedb.move_replica(2, 1, 4) FROM pg_advisory_xact_lock(7)")
+        poll("the call", lambda: c.execute(1, "TABLE nodedb.locks"))
+        builder.send("REINDEX TABLE CONCURRENTLY two")
+        poll("the wait for its snapshot", lambda: c.execute(
+            1, "SELECT FROM pg_locks WHERE locktype = 'virtualxid' AND NOT granted"))
+        gate.execute("SELECT pg_advisory_unlock(7)")
+        builder.result(60)
+        admin.result(60)
+
+
 @long_test
 def removing_a_node_restores_the_factor(c):
     arrange(c)

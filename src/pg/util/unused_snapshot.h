@@ -20,4 +20,17 @@ static inline void unused_snapshot_declare(bool is_unused)
 	LWLockRelease(ProcArrayLock);
 }
 
+/*
+ * Wake the builds that began to wait before that declaration. This also wakes those that wait for
+ * the transaction's table locks, so it must not write to their tables.
+ */
+static inline void unused_snapshot_release_waiters(void)
+{
+	VirtualTransactionId vxid;
+
+	GET_VXID_FROM_PGPROC(vxid, *MyProc);
+	VirtualXactLockTableCleanup();
+	VirtualXactLockTableInsert(vxid);
+}
+
 #endif
