@@ -196,6 +196,7 @@ def access_method_that_a_session_sets(c):
 TAKING = (
     "DROP EXTENSION nodedb", "DROP EXTENSION nodedb CASCADE", "DROP SCHEMA nodedb",
     "DROP SCHEMA nodedb CASCADE", "ALTER SCHEMA nodedb RENAME TO x", "TRUNCATE nodedb.ledger",
+    "DROP POLICY usable ON nodedb.sequences",
     "DROP TABLE nodedb.ledger CASCADE", "ALTER TABLE nodedb.ledger ADD COLUMN x int",
     "ALTER TABLE nodedb.ledger RENAME TO x", "ALTER TABLE nodedb.ledger RENAME COLUMN index TO x",
     "ALTER TABLE nodedb.sequences SET SCHEMA public", "ALTER EXTENSION nodedb SET SCHEMA public",

@@ -264,6 +264,11 @@ void ddl_keep(Node *stmt)
 				((DropStmt *) stmt)->removeType == OBJECT_ROUTINE)
 				foreach (lc, ((DropStmt *) stmt)->objects)
 					protect_tile_function(((DropStmt *) stmt)->removeType, lfirst(lc));
+			/* A schema comparison tool takes these for the application's. */
+			if (((DropStmt *) stmt)->removeType == OBJECT_POLICY)
+				foreach (lc, ((DropStmt *) stmt)->objects)
+					protect_relation(makeRangeVarFromNameList(
+						list_truncate(list_copy(lfirst(lc)), list_length(lfirst(lc)) - 1)));
 			break;
 		case T_ReassignOwnedStmt:
 			check_reassignment((ReassignOwnedStmt *) stmt);
