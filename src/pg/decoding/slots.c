@@ -261,6 +261,9 @@ bool slots_lack_barriers(void)
 
 	if (!slots_need_barriers())
 		return false;
+	/* A transaction that only exports a snapshot must not take one. */
+	if (IsTransactionState())
+		return !slots_exist() || !barrier_is_installed();
 	run_in_transaction(check_barriers, &is_installed, false);
 	return !is_installed;
 }
