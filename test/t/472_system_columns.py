@@ -78,6 +78,21 @@ def the_partitions_are_the_leaves_of_the_tree(c):
 
 
 @test
+def a_change_of_a_shard_by_ctid_skips_no_statement_trigger(c):
+    """The updatable cursors of psqlODBC send such statements."""
+    row = "WHERE ctid = (SELECT min(ctid) FROM item_0)"
+    change = "UPDATE item_0 SET n = 1 " + row
+    c.execute(1, "CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql"
+              " AS 'BEGIN RETURN NULL; END';"
+              "CREATE TRIGGER audit AFTER UPDATE ON item EXECUTE FUNCTION audit()")
+    refuse(c, change)
+    for sql in ("SET nodedb.show_shards = on;" + change, change.replace("item_0", "item"),
+                "DELETE FROM item_0 " + row):
+        equal(len(rolled_back(c, 1, sql + " RETURNING id")), 1, sql)
+    c.execute(1, "DROP FUNCTION audit CASCADE")
+
+
+@test
 def the_tableoid_of_a_shard_is_not_compared_with_its_table(c):
     refuse(c, "DELETE FROM item WHERE tableoid <> 'item'::regclass",
            "DELETE FROM item WHERE tableoid::regclass NOT IN ('monday', 'item')",

@@ -17,6 +17,7 @@
 #include "util/user_code.h"
 
 #include "access/sysattr.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_attrdef.h"
@@ -34,6 +35,7 @@
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/rel.h"
 
 PG_FUNCTION_INFO_V1(nodedb_shard_table_oid);
 
@@ -213,6 +215,38 @@ static void note_expression(const Node *node, Mapping *mapping)
 	}
 }
 
+static bool has_statement_trigger(Oid relid, CmdType command)
+{
+	Relation rel = table_open(relid, AccessShareLock);
+	const TriggerDesc *triggers = rel->trigdesc;
+	bool result =
+		triggers != NULL &&
+		(command == CMD_UPDATE
+			 ? triggers->trig_update_before_statement || triggers->trig_update_after_statement
+			 : triggers->trig_delete_before_statement || triggers->trig_delete_after_statement);
+
+	table_close(rel, NoLock);
+	return result;
+}
+
+/* The updatable cursors of psqlODBC change a row by its ctid, in the table that tableoid names. */
+static void check_change_by_ctid(const Var *ctid, const Mapping *mapping)
+{
+	const Query *query = list_nth(mapping->queries, (int) ctid->varlevelsup);
+	Oid shard = source_of(ctid, mapping)->relid;
+	Oid table = shard_tree_identify(shard).table;
+
+	if ((query->commandType == CMD_UPDATE || query->commandType == CMD_DELETE) &&
+		ctid->varno == query->resultRelation && !mapping->shows_shards && OidIsValid(table) &&
+		has_statement_trigger(table, query->commandType))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot change shard \"%s\" by ctid", get_rel_name(shard)),
+				 errdetail("The statement triggers of table \"%s\" would not fire.",
+						   get_rel_name(table)),
+				 errhint("Name the table instead. To work with shards, set nodedb.show_shards.")));
+}
+
 /* ---- the statement ---- */
 
 static Node *map_columns(Node *node, Mapping *mapping);
@@ -267,7 +301,10 @@ static Node *map_columns(Node *node, Mapping *mapping)
 	if (asks_about_shard(node))
 		return map_part(node, mapping, true);
 	if (is_ctid_of_shard(node, mapping) && shard_tid_is_enabled())
+	{
+		check_change_by_ctid((Var *) node, mapping);
 		return number_ctid((Var *) node);
+	}
 	if (mapping->shows_shards)
 		return expression_tree_mutator(node, map_columns, mapping);
 	table = find_table(node, TableOidAttributeNumber, mapping);
