@@ -341,7 +341,8 @@ def a_reader_that_waits_for_the_caller_does_not_postpone_the_switch_for_ever(c):
 @long_test
 def neither_does_one_that_waits_for_a_concurrent_index_build(c):
     make(c, "CREATE TABLE apart (n int)")
-    ends_in_a_deadlock_error(c, "LOCK apart IN SHARE MODE", "CREATE INDEX CONCURRENTLY ON apart (n)")
+    ends_in_a_deadlock_error(c, "LOCK apart IN SHARE MODE",
+                             "CREATE INDEX CONCURRENTLY ON apart (n)")
     make(c, "DROP TABLE apart")
 
 

@@ -392,7 +392,10 @@ try_build(const ShardsJob *job, MemoryContext context, bool last)
 		if (shards_shared->phase != SHARDS_DONE)
 			shards_shared->phase = done ? SHARDS_FAILED : SHARDS_STARTING;
 		done = done || shards_shared->unwanted || shards_shared->phase == SHARDS_DONE;
-		strlcpy(shards_shared->message, error->message, sizeof(shards_shared->message));
+		strlcpy(shards_shared->message,
+				shards_shared->gives_way && error->sqlerrcode == ERRCODE_QUERY_CANCELED ? "other schema changes of the table have interrupted the copy" : error->message,
+				sizeof(shards_shared->message));
+		shards_shared->gives_way = false;
 		shards_shared->relid = InvalidOid;
 		SpinLockRelease(&shards_shared->lock);
 		wake_switcher();

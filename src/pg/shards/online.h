@@ -76,6 +76,7 @@ typedef struct ShardsShared
 	/* lease worker, while there is no builder */
 	ShardsJob	job;
 	bool		unwanted;		/* lease worker, switcher: the builder ends */
+	bool		gives_way;		/* a schema change of the table has canceled the builder's attempt */
 
 	/* builder */
 	int			pid;			/* 0: none */

@@ -162,7 +162,10 @@ ddl_shards_give_way(List *relids)
 		{
 			SpinLockAcquire(&shards_shared->lock);
 			if (shards_shared->pid != 0 && shards_shared->relid == relid)
+			{
+				shards_shared->gives_way = true;
 				kill(shards_shared->pid, SIGINT);
+			}
 			SpinLockRelease(&shards_shared->lock);
 			return;
 		}
