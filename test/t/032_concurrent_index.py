@@ -265,6 +265,22 @@ def waiting_commands_run_after_the_whole_build(c):
 
 
 @test
+def a_deadlock_through_the_sessions_advisory_lock_is_detected(c):
+	"""Migration tools hold such a lock. PostgreSQL fails the build too."""
+	make(c, "CREATE TABLE migrated (a int)")
+	for node, before in (1, ""), (2, "INSERT INTO migrated VALUES (1);"):
+		with c.connect(1) as migrator, c.connect(node) as other:
+			migrator.execute("SELECT pg_advisory_lock(7)")
+			other.send(before + "SELECT pg_advisory_xact_lock(7)")
+			poll("the wait", lambda: c.execute(1, "TABLE nodedb.locks"))
+			fails("40P01", migrator.execute, "CREATE INDEX CONCURRENTLY migrated_a ON migrated (a)")
+			migrator.execute("SELECT pg_advisory_unlock(7)")
+			other.result(SECONDS)
+		nowhere(c, "migrated_a")
+	make(c, "DROP TABLE migrated")
+
+
+@test
 def drop_that_overtakes_a_builder_is_refused(c):
 	make(c, "CREATE TABLE overtaken (a int)")
 	with Session(c, 1) as session:

@@ -56,6 +56,7 @@
 #include "table_locks.h"
 
 #include "internal.h"
+#include "state/commit/lock_sessions.h"
 #include "transaction_end.h"
 #include "util/catalog_scan.h"
 #include "util/latch_sleep.h"
@@ -175,10 +176,11 @@ typedef struct Build
 	void *conclude_arg;
 	/* answers of queries */
 	MemoryContext context;
-	int64 open;	  /* nodes that are not done */
-	char *failed; /* "node: reason"; NULL: none */
-	int code;	  /* in a builder, the SQLSTATE of `failed` */
-	bool gone;	  /* the rows have been removed, or are unwanted */
+	int64 open;			 /* nodes that are not done */
+	char *failed;		 /* "node: reason"; NULL: none */
+	int code;			 /* in a builder, the SQLSTATE of `failed` */
+	bool gone;			 /* the rows have been removed, or are unwanted */
+	bool was_deadlocked; /* in the previous search */
 	Rival rival;
 	WaitHeadway headway;
 	bool is_cleaning_up; /* after an error */
@@ -638,9 +640,46 @@ static void check_lock_timeout(const Build *b)
 				 errhint("The unfinished index will be dropped when that transaction ends.")));
 }
 
+/*
+ * The deadlock detector does not know that the session waits for the builders, which may be working
+ * on other indexes first. The session holds nothing meanwhile except its advisory locks.
+ */
+static void look_for_deadlock(void *arg)
+{
+	Build *b = arg;
+	uint32 count;
+	ShownWait *shown = lock_shown_waits(&count);
+	uint64 rows = internal_read(
+		"SELECT schema, name, node_id FROM nodedb.index_builds WHERE node_id IN ("
+		"SELECT node_id FROM nodedb.index_builds WHERE schema = $1 AND name = ANY ($2)"
+		" AND state IN ('waiting', 'building'))",
+		ARGUMENTS(ARGUMENT_TEXT(b->schema), {TEXTARRAYOID, names_of_parts(b)}), 0);
+	bool found = false;
+	bool isnull;
+
+	for (uint64 row = 0; row < rows; row++)
+	{
+		uint64 key = writeset_relation_hash(internal_text(row, 1), internal_text(row, 2));
+		NdNodeId node = (NdNodeId) DatumGetInt32(internal_value(row, 3, &isnull));
+
+		for (uint32 i = 0; i < count && !found; i++)
+			found = shown[i].wait.node == node && shown[i].wait.key == key &&
+					lock_shown_leads_to_own_lock(shown, count, i);
+	}
+	/* One collection of the nodes' waits is not atomic. */
+	if (found && b->was_deadlocked)
+		ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+						errdetail("The build of index \"%s\" was waiting for a transaction that "
+								  "waits for an advisory lock of this session.",
+								  b->name),
+						errhint("Let other sessions use pg_try_advisory_lock().")));
+	b->was_deadlocked = found;
+}
+
 static void wait_for_all(Build *b)
 {
 	TimestampTz checked = GetCurrentTimestamp();
+	TimestampTz searched = checked;
 
 	do
 	{
@@ -654,6 +693,12 @@ static void wait_for_all(Build *b)
 		{
 			check_lock_timeout(b);
 			checked = GetCurrentTimestamp();
+		}
+		if (lock_sessions_holds() &&
+			TimestampDifferenceExceeds(searched, GetCurrentTimestamp(), DeadlockTimeout))
+		{
+			session_internal(look_for_deadlock, b);
+			searched = GetCurrentTimestamp();
 		}
 		commit();
 	} while (b->open > 0 && b->failed == NULL && !b->gone);

@@ -45,6 +45,25 @@ ShownWait *lock_shown_waits(uint32 *count)
 	return shown;
 }
 
+bool lock_shown_leads_to_own_lock(const ShownWait *shown, uint32 count, uint32 first)
+{
+	List *reached = list_make1_int((int) first);
+
+	for (int i = 0; i < list_length(reached); i++)
+	{
+		const ShownWait *edge = &shown[list_nth_int(reached, i)];
+
+		if (edge->wait.kind == LOCK_WAIT_ADVISORY && edge->blocker_node == nodedb_shared->self &&
+			edge->blocker_pid == (uint32) MyProcPid)
+			return true;
+		for (uint32 next = 0; next < count; next++)
+			if (shown[next].wait.node == edge->blocker_node &&
+				shown[next].wait.pid == edge->blocker_pid)
+				reached = list_append_unique_int(reached, (int) next);
+	}
+	return false;
+}
+
 bool lock_shown_blocks_others(void)
 {
 	uint32 count;

@@ -11,6 +11,8 @@
  * nodedb.commit_timeout. There are none while the cluster has no locks.
  */
 extern ShownWait *lock_shown_waits(uint32 *count);
+/* Whether the process of shown[first] waits, directly or through others, for an advisory lock of this backend. */
+extern bool lock_shown_leads_to_own_lock(const ShownWait *shown, uint32 count, uint32 first);
 /* Whether one of those waits is for this backend. */
 extern bool lock_shown_blocks_others(void);
 
