@@ -246,6 +246,18 @@ def nor_a_reindex_that_was_waiting_before_the_move_began(c):
 
 
 @long_test
+def databases_can_be_dropped_during_a_rebalance(c):
+    arrange(c)
+    with c.connect(2) as other:
+        for _ in range(10):
+            other.execute("CREATE DATABASE passing")
+            other.send("DROP DATABASE passing")
+            while other.waiting():
+                c.execute(1, "SELECT nodedb.rebalance()")
+            other.result()
+
+
+@long_test
 def removing_a_node_restores_the_factor(c):
     arrange(c)
     c.execute(1, "SELECT nodedb.decommission_node(3)")

@@ -18,6 +18,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "util/catalog_scan.h"
+#include "util/subtransaction.h"
 #include "wait.h"
 
 #include "access/table.h"
@@ -137,6 +138,27 @@ static void add_database(void *sizes)
 			add_group(sizes, group, tables[group]);
 }
 
+typedef struct Measurement
+{
+	Oid database;
+	GroupSizes *sizes;
+} Measurement;
+
+static void measure_database(void *arg)
+{
+	const Measurement *job = arg;
+
+	databases_run(job->database, add_database, job->sizes, sizeof(GroupSizes));
+}
+
+/* DROP DATABASE terminates the worker, or keeps it from connecting. */
+static bool is_being_dropped(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN ||
+		   error->sqlerrcode == ERRCODE_UNDEFINED_DATABASE ||
+		   error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
+}
+
 void group_sizes_record(void)
 {
 	NodeCall call = {
@@ -146,10 +168,13 @@ void group_sizes_record(void)
 	const char *failure;
 	NdReader reply;
 	NdBuf *request;
+	ListCell *cell;
 
 	if (replica_status_factor() == 0 || !cluster_runs_0_7())
 		return;
-	databases_run_in_each(add_database, &sizes, sizeof(sizes));
+	foreach (cell, databases_list())
+		(void) subtransaction_try(measure_database, is_being_dropped,
+								  &(Measurement){lfirst_oid(cell), &sizes});
 	request = mailbox_begin();
 	for (NdGroupId group = PLACEMENT_FIRST_GROUP; group <= last_group; group++)
 		nd_buf_u32(request, sizes.is_unknown[group] ? PLACEMENT_SIZE_UNKNOWN
