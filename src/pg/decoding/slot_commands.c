@@ -71,6 +71,12 @@ static uint64 renew_snapshot(const char **exported)
 {
 	uint64 entry;
 
+	/* PostgreSQL has exported the old one without making it the transaction's. */
+	if (!FirstSnapshotSet)
+	{
+		InvalidateCatalogSnapshot();
+		AtEOXact_Snapshot(false, true);
+	}
 	(void) GetTransactionSnapshot();
 	if (slots_need_barriers())
 		entry = barrier_move_snapshot();
