@@ -235,6 +235,23 @@ def a_dropped_slot_repeats_nothing(c):
             fails("42704", stream.start, "leftover")
 
 
+@long_test
+def a_new_slot_waits_for_long_transactions_on_all_nodes(c):
+    writers = [c.connect(node) for node in c]
+    with c.connect(1) as creator:
+        for writer in writers:
+            writer.execute("BEGIN; INSERT INTO t DEFAULT VALUES")
+        creator.send("CALL nodedb.create_slot('patient', 'test_decoding')")
+        poll("the warning", lambda: "does not have the slot yet" in c.log(1))
+        for writer in writers:
+            writer.execute("COMMIT")
+            writer.close()
+        creator.result(60)
+    rows = insert(c, "t")
+    equal([rows_in(read(c, node, "peek", "patient")) for node in c], [rows for _ in c])
+    c.execute(1, "SELECT nodedb.drop_slot('patient')")
+
+
 @test
 def the_name_of_a_dropped_slot_is_free_at_once(c):
     for node in c:

@@ -24,6 +24,7 @@ typedef struct NewSlot
 	int64 made;
 	Datum keepers; /* with a replication factor, the nodes that get the slot; otherwise 0 */
 	char missing[ND_NAME_MAX]; /* the name of a node that does not have the slot yet */
+	bool is_somewhere;
 	uint64 start;
 } NewSlot;
 
@@ -68,6 +69,9 @@ static void find_missing_node(void *arg)
 		" AND EXISTS (SELECT FROM nodedb.slots WHERE name = $1 AND made = $3) LIMIT 1");
 
 	strlcpy(slot->missing, rows > 0 ? internal_text(0, 1) : "", sizeof(slot->missing));
+	slot->is_somewhere =
+		run_query(slot, "SELECT FROM nodedb.slot_nodes"
+						" WHERE slot = $1 AND made = $3 AND begins IS NOT NULL") > 0;
 }
 
 static void advance_slot(void *arg)
@@ -94,26 +98,43 @@ uint64 common_start_set(const char *name, int64 made, uint64 entry)
 	return slot.start;
 }
 
+static void warn_about_missing_node(const NewSlot *slot)
+{
+	ereport(WARNING,
+			(errmsg("node \"%s\" does not have the slot yet", slot->missing),
+			 errdetail("The node creates the slot when the transactions that are running on "
+					   "it have finished."),
+			 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
+					 "(max_replication_slots). See its server log for errors.")));
+}
+
+/* No node could serve a slot that starts before any of them has it, so the timeout begins then. */
 uint64 common_start_await(const char *name, int64 made, void (*commit)(void))
 {
 	NewSlot slot = {name, made, replicas_are_partial() ? find_keepers() : 0};
-	TimestampTz end = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), nodedb_commit_timeout);
+	TimestampTz began = GetCurrentTimestamp();
+	TimestampTz nowhere_at = began;
+	bool has_warned = false;
 
 	for (;;)
 	{
+		TimestampTz now = GetCurrentTimestamp();
+
 		slots_run(find_missing_node, &slot);
-		if (slot.missing[0] == '\0' || GetCurrentTimestamp() >= end)
+		if (slot.missing[0] == '\0')
+			break;
+		if (!has_warned && TimestampDifferenceExceeds(began, now, nodedb_commit_timeout))
+		{
+			warn_about_missing_node(&slot);
+			has_warned = true;
+		}
+		if (!slot.is_somewhere)
+			nowhere_at = now;
+		else if (TimestampDifferenceExceeds(nowhere_at, now, nodedb_commit_timeout))
 			break;
 		if (commit != NULL)
 			commit();
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
-	if (slot.missing[0] != '\0')
-		ereport(WARNING,
-				(errmsg("node \"%s\" does not have the slot yet", slot.missing),
-				 errdetail("The node creates the slot when the transactions that are running on "
-						   "it have finished."),
-				 errhint("The node needs wal_level = logical, the output plugin, and a free slot "
-						 "(max_replication_slots). See its server log for errors.")));
 	return common_start_set(name, made, 0);
 }
