@@ -201,6 +201,38 @@ def a_waiter_gets_its_advisory_lock_while_the_server_leaves(_):
         c.leave_broken("the server has left the cluster")
 
 
+@test
+def writers_pass_a_conversion_that_waits_for_a_long_transaction(_):
+    with Cluster(nodes=1, initialize=False) as c, c.connect(1) as holder, c.connect(1) as admin:
+        holder.execute("CREATE TABLE t (id int)")
+        holder.execute("BEGIN; DELETE FROM t")
+        admin.send(ADOPT % "NULL")
+        poll("the conversion", lambda: c.execute(
+            1, "SELECT FROM pg_locks WHERE relation = 't'::regclass AND NOT granted"))
+        c.execute(1, "SET lock_timeout = '30s'; INSERT INTO t VALUES (1)")
+        holder.execute("COMMIT")
+        admin.result(60)
+
+
+@test
+def adopting_and_leaving_let_a_concurrent_index_build_finish(_):
+    """The build has the table's lock, and then waits for the snapshot of the call."""
+    with Cluster(nodes=1, initialize=False) as c, c.connect(1) as writer, \
+            c.connect(1) as builder, c.connect(1) as admin:
+        writer.execute("CREATE TABLE t (id int)")
+        for call in ADOPT % "NULL", "SELECT nodedb.leave_cluster()":
+            writer.execute("BEGIN; INSERT INTO t VALUES (1)")
+            builder.send("CREATE INDEX CONCURRENTLY ON t (id)")
+            poll("the build", lambda: c.execute(1, "TABLE pg_stat_progress_create_index"))
+            admin.send(call)
+            poll("the call", lambda: c.execute(
+                1, "SELECT FROM pg_stat_activity WHERE query = $1 AND state = 'active'", call))
+            writer.execute("COMMIT")
+            admin.result(60)
+            builder.result(60)
+        c.leave_broken("the server has left the cluster")
+
+
 if MAJOR < 16:  # later versions refuse the rule
     @test
     def a_view_that_was_a_table_does_not_keep_the_extension(_):

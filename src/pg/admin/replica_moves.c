@@ -30,7 +30,6 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
-#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 PG_FUNCTION_INFO_V1(nodedb_replication_factor);
@@ -125,26 +124,8 @@ static char *progress_detail(const MoveSummary *progress)
 	return psprintf("Moves left: %u.", progress->count);
 }
 
-/* Whether the statement, such as INSERT ... SELECT, may still write to a table of the application. */
-static bool may_write_tables(void)
-{
-	const LockData *locks = GetLockStatusData();
-
-	for (int i = 0; i < locks->nelements; i++)
-	{
-		const LockInstanceData *lock = &locks->locks[i];
-
-		if (lock->pid == MyProcPid && lock->locktag.locktag_type == LOCKTAG_RELATION &&
-			(lock->holdMask & ~LOCKBIT_ON(AccessShareLock)) != 0 &&
-			get_rel_namespace(lock->locktag.locktag_field2) != nodedb_schema_oid())
-			return true;
-	}
-	return false;
-}
-
 static void poll_moves(NdNodeId removed)
 {
-	bool releases_waiters = !may_write_tables();
 	MemoryContext caller = CurrentMemoryContext;
 	MemoryContext turn = AllocSetContextCreate(caller, "nodedb moves", ALLOCSET_SMALL_SIZES);
 	uint64 notice_at_ms = serving_clock_ms() + NOTICE_AFTER_MS;
@@ -176,8 +157,7 @@ static void poll_moves(NdNodeId removed)
 						 ? errhint("You can cancel this call. %s", MOVES_CONTINUE)
 						 : 0));
 		}
-		if (releases_waiters)
-			unused_snapshot_release_waiters();
+		unused_snapshot_release_waiters();
 		background_sleep(POLL_MS);
 	}
 	MemoryContextDelete(turn);

@@ -21,16 +21,9 @@ static inline void unused_snapshot_declare(bool is_unused)
 }
 
 /*
- * Wake the builds that began to wait before that declaration. This also wakes those that wait for
- * the transaction's table locks, so it must not write to their tables.
+ * Declare that, and wake the builds that are waiting already. Call this repeatedly during a long
+ * wait. It does nothing if the statement, such as INSERT ... SELECT, may still write to a table.
  */
-static inline void unused_snapshot_release_waiters(void)
-{
-	VirtualTransactionId vxid;
-
-	GET_VXID_FROM_PGPROC(vxid, *MyProc);
-	VirtualXactLockTableCleanup();
-	VirtualXactLockTableInsert(vxid);
-}
+extern void unused_snapshot_release_waiters(void);
 
 #endif

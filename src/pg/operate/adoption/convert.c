@@ -22,6 +22,7 @@
 #include "state/worker/background.h"
 #include "stop_event.h"
 #include "util/subtransaction.h"
+#include "util/unused_snapshot.h"
 
 #include "access/xact.h"
 #include "catalog/dependency.h"
@@ -65,9 +66,10 @@ typedef struct Step
 
 /* ---- passes ---- */
 
+/* The worker has the caller's settings with this source, which outranks PGC_S_OVERRIDE. */
 static void set_for_worker(const char *name, const char *value)
 {
-	SetConfigOption(name, value, PGC_SUSET, PGC_S_OVERRIDE);
+	SetConfigOption(name, value, PGC_SUSET, PGC_S_SESSION);
 }
 
 static void begin_pass(void)
@@ -444,6 +446,7 @@ int convert_database(Oid database, void (*function)(void *arg))
 									 "%u AND relation = %u",
 									 database, pass.busy_relation)));
 		reported = pass.busy_relation;
+		unused_snapshot_release_waiters();
 		background_sleep(PAUSE_MS);
 		background_sleep(PAUSE_MS); /* the worker's exit may have ended the first sleep */
 	}

@@ -16,6 +16,7 @@
 #include "state/worker/background.h"
 #include "util/process_mode.h"
 #include "util/setting_lookup.h"
+#include "util/unused_snapshot.h"
 
 #include "access/parallel.h"
 #include "access/xact.h"
@@ -181,6 +182,8 @@ static void wait_for_transaction(const volatile PGPROC *proc, LocalTransactionId
 					(errmsg("waiting for the transaction of process %d to end", proc->pid)));
 			reported = true;
 		}
+		if (reported)
+			unused_snapshot_release_waiters();
 		background_sleep(POLL_MS);
 	}
 }

@@ -169,7 +169,7 @@ void repair__check_primary_key(Oid relid)
 
 static void lock_briefly(Oid relid, LOCKMODE mode)
 {
-	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_OVERRIDE,
+	(void) set_config_option("lock_timeout", LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
 	LockRelationOid(relid, mode);
 }
