@@ -512,9 +512,11 @@ static void remove_rows(void *arg)
 			ARGUMENTS(ARGUMENT_TEXT(b->schema), ARGUMENT_TEXT(b->name)));
 }
 
+/* The session's default isolation level is not meant for nodedb's own rows. */
 static void begin(void)
 {
 	StartTransactionCommand();
+	XactIsoLevel = XACT_READ_COMMITTED;
 	PushActiveSnapshot(GetTransactionSnapshot());
 }
 
