@@ -125,6 +125,10 @@ def the_node_that_serves_it_is_killed(c):
                 goal = writers.committed + 100
                 poll("a hundred transactions", lambda: writers.committed > goal)
                 c.kill(i)
+                # The subscriber would return to node 1 if that were back before its next attempt.
+                poll("the stream is of the other node", lambda: c.value(
+                    3 - i, "SELECT active FROM pg_replication_slots"
+                    " WHERE slot_name = 'load'") == "t")
                 c.start(i)
                 c.wait_ready()
         c.wait_caught_up()
