@@ -127,7 +127,7 @@ def the_pass_under_the_lock_reads_only_changed_pages(c):
     make(c, "CREATE TABLE wide (id smallint PRIMARY KEY, pad text)"
          " WITH (fillfactor = 10, autovacuum_enabled = off)",
          "INSERT INTO wide SELECT g, repeat('x', 500) FROM generate_series(1, 500) g")
-    with c.connect(1) as writer, Session(c, 1, "SET lock_timeout = '1h'") as session:
+    with c.connect(1) as writer, Session(c, 1, "SET deadlock_timeout = '1h'") as session:
         writer.execute("BEGIN; DELETE FROM wide WHERE id = 1")
         session.start("SELECT nodedb.create_distributed_table('wide', 'id', 2)")
         poll("the switch's wait", lambda: local(c, 1, "SELECT count(*) FROM pg_locks WHERE"
@@ -173,7 +173,7 @@ def the_first_statements_on_new_shards_get_good_plans(c):
 
 @test
 def a_reader_of_two_tables_does_not_deadlock_with_a_replicas_switch(c):
-    with c.connect(2) as reader, Session(c, 1, "SET lock_timeout = '1h'") as session:
+    with c.connect(2) as reader, Session(c, 1, "SET deadlock_timeout = '1h'") as session:
         reader.execute("BEGIN; PREPARE a AS TABLE account")
         session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
         poll("the switch's wait", lambda: local(c, 2, "SELECT count(*) FROM pg_locks WHERE"
@@ -297,6 +297,12 @@ def the_plan_resumes_after_a_crash(c):
 def the_switch_waits_for_a_long_reader_without_blocking_writers(c):
     with c.connect(2) as reader, Session(c, 1) as session, Load(c, [1, 3], WRITE) as load:
         reader.execute("BEGIN; SELECT count(*) FROM balance; SELECT pg_sleep(0.5)")
+        with c.connect(1) as hurried:
+            hurried.execute("SET lock_timeout = '1s'")
+            error = fails("55P03", hurried.execute,
+                          "SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
+            assert "another transaction" in error.detail, "it must not queue for the table"
+        await_end(c)
         session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
         poll("the report of the reader", lambda: c.value(
             1, "SELECT bool_and(state = 'ready') AND count(message) > 0"
@@ -331,6 +337,21 @@ def ends_in_a_deadlock_error(c, sql, meanwhile=None):
     await_end(c)
     c.execute(1, "SELECT nodedb.change_shard_count('account', $1)", count)
     check_rows(c)
+
+
+@test
+def a_read_only_transaction_cannot_reshard(c):
+    for call in "change_shard_count('account', 9)", "undistribute_table('account')":
+        fails("25006", c.execute, 1, "BEGIN READ ONLY; SELECT nodedb." + call)
+
+
+@test
+def concurrent_index_builds_ignore_the_default_isolation_level(c):
+    with c.connect(2) as session, Load(c, [1, 3], WRITE):
+        session.execute("SET default_transaction_isolation = 'repeatable read'")
+        for _ in range(4):
+            session.execute("CREATE INDEX CONCURRENTLY passing ON account (n)")
+            c.execute(2, "DROP INDEX passing")
 
 
 @test

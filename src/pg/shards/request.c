@@ -29,6 +29,7 @@
 #include "access/xact.h"
 #include "catalog/pg_inherits.h"
 #include "miscadmin.h"
+#include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -273,12 +274,13 @@ void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask)(void *arg))
 	const ShardPlan *plan = &request.plan;
 
 	session_check_node();
+	PreventCommandIfReadOnly("ALTER TABLE");
 	read_committed_if_alone();
 	do
 	{
 		request = (Request){ask, {.fcinfo = fcinfo}, can_wait_for_builders()};
 		(void) subtransaction_keep_if(find_tables, &request);
-		request.can_queue = request.can_wait && !XactReadOnly && !InSecurityRestrictedOperation() &&
+		request.can_queue = request.can_wait && !InSecurityRestrictedOperation() &&
 							shard_queue_is_supported() && !holds_needed_lock(request.asked.tables);
 		if (request.asked.tables != NIL)
 			(void) subtransaction_keep_if(plan_steps, &request);

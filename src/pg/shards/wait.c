@@ -175,7 +175,7 @@ ddl_shards_prepare(const Sharding *p, bool awaits_blockers)
 		return;
 	major_upgrade_refuse_schema_change();
 	w = palloc0(sizeof(Wait));
-	w->awaits_blockers = awaits_blockers && LockTimeout == 0;
+	w->awaits_blockers = awaits_blockers && (LockTimeout == 0 || cluster_runs_0_7());	/* check_deadlock() enforces it */
 	w->context = CurrentMemoryContext;
 	name = get_rel_name(relid);
 	if (name == NULL)
