@@ -216,7 +216,9 @@ def two_replicas_report_a_difference_and_a_third_one_decides_it(_):
         replicas.place(c, 2, [1, 2])
         create(c, "pair", 2)
         c.expect_log("XX001|is damaged")
-        odd = 3 - leader(c, "pair")  # a new replica is loaded from the leader
+        # A new replica is loaded from the leader. Automatic balancing spares a chosen one.
+        odd = leader(c, "pair")
+        c.execute(odd, "SELECT nodedb.transfer_leadership(2, $1)", 3 - odd)
         behind_its_back(c, odd, "pair", "UPDATE pair SET v = 1000")
         a_round(c)
         poll("the failed repair", lambda: "no majority" in (c.value(
