@@ -55,7 +55,10 @@ class Checker:
 
     def _wait_until_applying(self, node: int) -> bool:
         """Return whether the node is a member with tables."""
-        if not self._has(node, "to_regproc('nodedb.ready')"):
+        # A node that has just joined restarts by itself to install its copy.
+        has_ready, = cluster.poll("node %d to accept connections" % node,
+                                  lambda: [self._has(node, "to_regproc('nodedb.ready')")], SECONDS)
+        if not has_ready:
             return self._has(node, "(SELECT node_id FROM nodedb.nodes WHERE is_self)")
 
         def state() -> str:

@@ -273,6 +273,8 @@ def any_node_removes_one_and_that_one_hears_of_it(c):
     c.stop(3)
     c.join(new, name="node3")
     poll("its successor", lambda: c.value(1, names) == "node1,node2,node3")
+    poll("the successor to be ready", lambda: c.value(new, "SELECT ready FROM nodedb.ready()",
+                                                      consistency="local") == "t")
 
 
 @test
