@@ -89,6 +89,7 @@ def shards_split_and_merge_while_all_nodes_write(c):
     for node, count, level in ((2, 7, "read committed"), (3, 4, "serializable")):
         with Load(c, list(c), WRITE) as load, c.connect(node) as session:
             session.execute("SET default_transaction_isolation = '%s'" % level)
+            session.execute("SET lock_timeout = '%s'" % ("1h" if node == 2 else "0"))
             load.advance()
             session.execute("SELECT nodedb.change_shard_count('account', %d)" % count)
             equal(session.value("SHOW transaction_isolation"), level)
@@ -173,6 +174,8 @@ def the_first_statements_on_new_shards_get_good_plans(c):
 
 @test
 def a_reader_of_two_tables_does_not_deadlock_with_a_replicas_switch(c):
+    """The caller's setting keeps the reader from postponing the switch. The reader's own deadlock
+    check still comes after a second."""
     with c.connect(2) as reader, Session(c, 1, "SET deadlock_timeout = '1h'") as session:
         reader.execute("BEGIN; PREPARE a AS TABLE account")
         session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
@@ -303,6 +306,7 @@ def the_switch_waits_for_a_long_reader_without_blocking_writers(c):
                           "SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
             assert "another transaction" in error.detail, "it must not queue for the table"
         await_end(c)
+        session.execute("SET lock_timeout = '1h'")
         session.start("SELECT nodedb.change_shard_count('account', %d)" % next_count(c))
         poll("the report of the reader", lambda: c.value(
             1, "SELECT bool_and(state = 'ready') AND count(message) > 0"
@@ -313,8 +317,9 @@ def the_switch_waits_for_a_long_reader_without_blocking_writers(c):
     check_rows(c)
 
 
-def ends_in_a_deadlock_error(c, sql, meanwhile=None):
-    """A reader postpones the switch and runs `sql`. It or the other command waits for the call."""
+def outcomes_of_a_cycle(c, sql, meanwhile=None):
+    """A reader postpones the switch and runs `sql`. It or the other command waits for the call.
+    Returns the outcomes of the call, the reader and the other command."""
     count = next_count(c)
     with Session(c, 2, "BEGIN; TABLE balance; SELECT pg_sleep(0.5)") as reader, \
             Session(c, 1, "SELECT pg_advisory_lock(7)") as caller, Session(c, 3) as other:
@@ -332,11 +337,12 @@ def ends_in_a_deadlock_error(c, sql, meanwhile=None):
         reader.start(sql + "; COMMIT")
         outcome = caller.end(2 * SECONDS)
         caller.start("SELECT pg_advisory_unlock_all()")
-        outcomes = {outcome, caller.end(), reader.end(), other.end()}
-        assert "ok" in outcomes and outcomes <= {"ok", "40P01", "40001"}, outcomes
+        equal(caller.end(), "ok")
+        outcomes = [outcome, reader.end(), other.end()]
     await_end(c)
     c.execute(1, "SELECT nodedb.change_shard_count('account', $1)", count)
     check_rows(c)
+    return outcomes
 
 
 @test
@@ -356,20 +362,20 @@ def concurrent_index_builds_ignore_the_default_isolation_level(c):
 
 @test
 def a_reader_that_waits_for_the_caller_does_not_postpone_the_switch_for_ever(c):
-    ends_in_a_deadlock_error(c, "SELECT pg_advisory_xact_lock(7)")
+    equal(outcomes_of_a_cycle(c, "SELECT pg_advisory_xact_lock(7)"), ["40P01", "ok", "ok"])
 
 
 @long_test
-def neither_does_one_that_waits_for_a_concurrent_index_build(c):
+def a_reader_that_waits_for_a_concurrent_index_build_ends_the_call(c):
     make(c, "CREATE TABLE apart (n int)")
-    ends_in_a_deadlock_error(c, "LOCK apart IN SHARE MODE",
-                             "CREATE INDEX CONCURRENTLY ON apart (n)")
+    equal(outcomes_of_a_cycle(c, "LOCK apart IN SHARE MODE",
+                              "CREATE INDEX CONCURRENTLY ON apart (n)"), ["40P01", "ok", "ok"])
     make(c, "DROP TABLE apart")
 
 
 @long_test
-def neither_does_a_concurrent_reindex_that_waits_for_the_builder(c):
-    ends_in_a_deadlock_error(c, "SELECT", "REINDEX TABLE CONCURRENTLY {table}")
+def a_concurrent_reindex_that_waits_for_the_builder_lets_both_finish(c):
+    equal(outcomes_of_a_cycle(c, "SELECT", "REINDEX TABLE CONCURRENTLY {table}"), ["ok"] * 3)
 
 
 @long_test

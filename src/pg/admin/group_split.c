@@ -7,8 +7,8 @@
  *    it waits for them changes nothing.
  * 2. The transaction holds its reservation from before the group is added until it ends. That keeps
  *    both groups on their nodes (src/node/placement/split.c).
- * 3. Unless lock_timeout is set, the transaction gives up all its locks before a deadlock with the
- *    application would be detected, and tries again.
+ * 3. The transaction gives up all its locks before a deadlock with the application would be
+ *    detected, and tries again until lock_timeout.
  */
 #include "admin/command.h"
 #include "admin/replica_moves.h"
@@ -28,8 +28,8 @@
 #include "shards/queue.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
+#include "util/lock_attempts.h"
 #include "util/relation_name.h"
-#include "util/setting_save.h"
 #include "util/subtransaction.h"
 
 #include "access/xact.h"
@@ -52,7 +52,7 @@ typedef struct Attempt
 	SplitPlan plan;
 	List *busy; /* relations that earlier attempts have waited for in vain, the latest first */
 	Oid locking;
-	bool may_retry;
+	LockAttempts timeouts;
 	bool is_locked;
 } Attempt;
 
@@ -132,24 +132,24 @@ static bool lock_and_reserve(void *arg)
 static void run_attempt(void *arg)
 {
 	Attempt *attempt = arg;
-	int level = NewGUCNestLevel();
 
-	if (attempt->may_retry)
-		setting_save("lock_timeout", psprintf("%d", Max(1, DeadlockTimeout / 4)));
+	lock_attempts_limit(&attempt->timeouts, lock_attempt_ms());
 	attempt->is_locked = subtransaction_keep_if(lock_and_reserve, attempt);
-	AtEOXact_GUC(true, level);
+	lock_attempts_restore(&attempt->timeouts);
 }
 
 static bool is_retried(void *arg, const ErrorData *error)
 {
-	return ((const Attempt *) arg)->may_retry &&
-		   (error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ||
-			error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED);
+	const Attempt *attempt = arg;
+
+	lock_attempts_restore(&attempt->timeouts);
+	return error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
+		   lock_attempts_may_retry(&attempt->timeouts, error);
 }
 
 static SplitPlan plan_and_lock(NdGroupId group)
 {
-	Attempt attempt = {.group = group, .may_retry = LockTimeout == 0};
+	Attempt attempt = {.group = group};
 
 	for (;;)
 	{
@@ -158,6 +158,8 @@ static SplitPlan plan_and_lock(NdGroupId group)
 			background_sleep(RETRY_MS);
 		attempt.plan = split_plan_make(group);
 		replica_moves_await(0);
+		if (attempt.timeouts.began == 0)
+			attempt.timeouts = lock_attempts_begin();
 		if (!subtransaction_try(run_attempt, is_retried, &attempt))
 			attempt.busy =
 				lcons_oid(attempt.locking, list_delete_oid(attempt.busy, attempt.locking));

@@ -37,6 +37,7 @@
 #include "state/replica/replicas.h"
 #include "transaction_end.h"
 #include "util/latch_sleep.h"
+#include "util/lock_attempts.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
 #include "util/subtransaction.h"
@@ -88,8 +89,7 @@ typedef struct CatalogLock
 	Oid table;
 	LOCKMODE mode;
 	TableLockWait wait;
-	int timeout_ms; /* the session's lock_timeout */
-	TimestampTz began;
+	LockAttempts attempts;
 	bool has_table;
 } CatalogLock;
 
@@ -267,23 +267,19 @@ static void try_catalog_lock(void *arg)
 	lock->has_table = false;
 	(void) table_locks_exclude_writers(lock->table, lock->mode, lock->wait);
 	lock->has_table = true;
-	LockTimeout = lock->wait == TABLE_LOCK_NOWAIT ? 1 : Max(1, DeadlockTimeout / 4);
-	if (lock->timeout_ms > 0)
-		LockTimeout = Min(LockTimeout, lock->timeout_ms);
+	lock_attempts_limit(&lock->attempts, lock->wait == TABLE_LOCK_NOWAIT ? 1 : lock_attempt_ms());
 	LockRelationOid(lock->catalog, lock->mode);
 	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
-	LockTimeout = lock->timeout_ms;
+	lock_attempts_restore(&lock->attempts);
 }
 
 static bool ends_only_attempt(void *arg, const ErrorData *error)
 {
 	const CatalogLock *lock = arg;
 
-	LockTimeout = lock->timeout_ms;
-	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE && lock->has_table &&
-		   lock->wait != TABLE_LOCK_NOWAIT &&
-		   (lock->timeout_ms == 0 ||
-			!TimestampDifferenceExceeds(lock->began, GetCurrentTimestamp(), lock->timeout_ms));
+	lock_attempts_restore(&lock->attempts);
+	return lock->has_table && lock->wait != TABLE_LOCK_NOWAIT &&
+		   lock_attempts_may_retry(&lock->attempts, error);
 }
 
 /*
@@ -292,7 +288,7 @@ static bool ends_only_attempt(void *arg, const ErrorData *error)
  */
 static void lock_large_objects(Oid catalog, Oid table, LOCKMODE mode, TableLockWait wait)
 {
-	CatalogLock lock = {catalog, table, mode, wait, LockTimeout, GetCurrentTimestamp()};
+	CatalogLock lock = {catalog, table, mode, wait, lock_attempts_begin()};
 
 	while (!subtransaction_try(try_catalog_lock, ends_only_attempt, &lock))
 		CHECK_FOR_INTERRUPTS();

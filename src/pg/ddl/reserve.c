@@ -36,6 +36,7 @@
 #include "state/member/cluster_version.h"
 #include "util/hash_table.h"
 #include "util/latch_sleep.h"
+#include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 #include "capture/writeset.h"
 #include "capture/writeset_internal.h"
@@ -620,7 +621,7 @@ static bool acquire_missing(Acquisition *acquisition)
 static void acquire_all(void *arg)
 {
 	DdlCommand *c = arg;
-	Acquisition acquisition = {.command = c, .patience_ms = Max(1, DeadlockTimeout / 4)};
+	Acquisition acquisition = {.command = c, .patience_ms = lock_attempt_ms()};
 
 	while (nodedb_replicate_ddl && (c->scope == DDL_CLUSTER || c->retry_fresh))
 	{

@@ -28,6 +28,7 @@
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
+#include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"
@@ -264,6 +265,7 @@ typedef struct Locking
 	const DdlCommand *command;
 	List *first; /* tables that are locked before the command's own list */
 	LOCKMODE first_mode;
+	LockAttempts attempts;
 	int failed_rounds;
 	List *yielded_at;  /* the children at which the command has given up its locks */
 	Oid awaited_child; /* the table that the command waits for with TABLE_LOCK_YIELD */
@@ -298,7 +300,8 @@ static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
 {
 	int rounds_per_step = holds_a_table ? 8 : 1;
 
-	LockTimeout = Max(1, DeadlockTimeout / 4) * (1 + locking->failed_rounds / rounds_per_step);
+	lock_attempts_limit(&locking->attempts,
+						lock_attempt_ms() * (1 + locking->failed_rounds / rounds_per_step));
 }
 
 static void lock_in_order(void *arg)
@@ -331,11 +334,17 @@ static void lock_in_two_steps(void *arg)
 	lock_upgrade_run(lock_in_order, arg);
 }
 
+static bool ends_only_attempt(void *arg, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
+		   lock_attempts_may_retry(&((Locking *) arg)->attempts, error);
+}
+
 static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
 {
 	locking->first_mode = first_mode;
 	return subtransaction_try(first_mode == ExclusiveLock ? lock_in_order : lock_in_two_steps,
-							  subtransaction_is_lock_failure, locking);
+							  ends_only_attempt, locking);
 }
 
 /*
@@ -354,6 +363,7 @@ static void lock_all_or_none(Locking *locking)
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
+	locking->attempts = lock_attempts_begin();
 	PG_TRY();
 	{
 		while (!try_to_lock_all(locking, ExclusiveLock) &&
@@ -367,7 +377,7 @@ static void lock_all_or_none(Locking *locking)
 	}
 	PG_FINALLY();
 	{
-		LockTimeout = 0;
+		lock_attempts_restore(&locking->attempts);
 	}
 	PG_END_TRY();
 }
@@ -470,9 +480,7 @@ bool ddl_lock_relations(const DdlCommand *c)
 
 	if (!ddl_locks_relations(c))
 		return false;
-	/* A user who has set lock_timeout wants it to fail instead. */
-	if (IsA(c->stmt, CallStmt) && LockTimeout == 0 &&
-		list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
+	if (IsA(c->stmt, CallStmt) && list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
 		lock_all_or_none(&locking);
 	else
 		while (!subtransaction_try(lock_for_command, has_yielded, &locking))
