@@ -215,6 +215,24 @@ def writers_pass_a_conversion_that_waits_for_a_long_transaction(_):
 
 
 @test
+def adopting_and_leaving_fail_if_they_wait_for_a_transaction_that_waits_for_the_caller(_):
+    with Cluster(nodes=1, initialize=False) as c, c.connect(1) as holder, c.connect(1) as admin:
+        holder.execute("CREATE TABLE t (id int)")
+        for call, first in ((ADOPT % "NULL", "DELETE FROM t"),
+                            ("SELECT nodedb.leave_cluster()", "INSERT INTO t VALUES (1)")):
+            admin.execute("SELECT pg_advisory_lock(7)")
+            holder.execute("BEGIN; " + first)
+            holder.send("SELECT pg_advisory_xact_lock(7); COMMIT")
+            admin.send(call)
+            fails("40P01", admin.result, 60)
+            admin.execute("SELECT pg_advisory_unlock(7)")
+            holder.result(60)
+            admin.execute(call)
+        equal(c.value(1, "TABLE t"), "1")
+        c.leave_broken("the server has left the cluster")
+
+
+@test
 def adopting_and_leaving_let_a_concurrent_index_build_finish(_):
     """The build has the table's lock, and then waits for the snapshot of the call."""
     with Cluster(nodes=1, initialize=False) as c, c.connect(1) as writer, \

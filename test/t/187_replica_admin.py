@@ -231,7 +231,7 @@ def a_call_that_waits_for_a_move_does_not_block_a_concurrent_reindex(c):
 
 
 @test
-def nor_a_reindex_that_was_waiting_before_the_move_began(c):
+def a_move_lets_a_reindex_pass_that_was_already_waiting_for_the_caller(c):
     arrange(c)
     with c.connect(1) as gate, c.connect(1) as admin, c.connect(1) as builder:
         gate.execute("SELECT pg_advisory_lock(7)")
@@ -243,6 +243,21 @@ def nor_a_reindex_that_was_waiting_before_the_move_began(c):
         gate.execute("SELECT pg_advisory_unlock(7)")
         builder.result(60)
         admin.result(60)
+
+
+@test
+def a_move_fails_if_it_waits_for_a_transaction_that_waits_for_the_caller(c):
+    arrange(c)
+    with c.connect(2) as admin, c.connect(1) as reader:
+        admin.execute("SELECT pg_advisory_lock(7)")
+        reader.execute("BEGIN; TABLE two")
+        reader.send("SELECT pg_advisory_xact_lock(7); COMMIT")
+        admin.send("SELECT nodedb.move_replica(2, 1, 4)")
+        fails("40P01", admin.result, 120)
+        admin.execute("SELECT pg_advisory_unlock(7)")
+        reader.result(60)
+    replicas.wait_settled(c)
+    equal(replicas.holders(c, 2), [2, 3, 4])
 
 
 @long_test

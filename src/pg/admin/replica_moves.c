@@ -18,7 +18,9 @@
 #include "state/member/health.h"
 #include "state/member/cluster_version.h"
 #include "state/member/mailbox.h"
+#include "locks/waiting.h"
 #include "placement.h"
+#include "state/replica/move_state.h"
 #include "scale/remote/group_sizes.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
@@ -86,6 +88,8 @@ typedef struct MoveSummary
 	char *current; /* a move that is under way, or NULL */
 	char *blocked; /* a move that cannot proceed, or NULL */
 	char *obstacle;
+	NdNodeId mover_node; /* with mover_pid: a mover that waits for a lock */
+	uint32 mover_pid;
 } MoveSummary;
 
 static MoveSummary read_progress(NdNodeId removed)
@@ -103,7 +107,14 @@ static MoveSummary read_progress(NdNodeId removed)
 	for (uint32 i = 0; i < Min(progress.count, REPLICA_STATUS_MOVES); i++)
 	{
 		const NodeMove *move = &status->moves[i];
+		NdNodeId node = replica_status_working_node(move);
+		MoveProgress work;
 
+		if (progress.mover_pid == 0 && node != 0 && move_progress_of(node, move->group, &work))
+		{
+			progress.mover_node = node;
+			progress.mover_pid = work.blocked_pid;
+		}
 		if (progress.current == NULL && move->state == REPLICA_COPYING)
 			progress.current = replica_status_describe(move);
 		if (progress.blocked == NULL && (progress.obstacle = replica_status_obstacle(move)) != NULL)
@@ -158,8 +169,11 @@ static void poll_moves(NdNodeId removed)
 						 : 0));
 		}
 		unused_snapshot_release_waiters();
+		/* The mover may wait for a transaction that wants an advisory lock of this session. */
+		lock_waiting_through(progress.mover_node, progress.mover_pid);
 		background_sleep(POLL_MS);
 	}
+	lock_waiting_end();
 	MemoryContextDelete(turn);
 }
 

@@ -7,6 +7,7 @@
 #include "waiting.h"
 
 #include "events.h"
+#include "state/member/cluster_version.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -140,20 +141,36 @@ bool lock_waiting_take_verdict(LockVerdict verdict)
 	return given;
 }
 
+static void raise_if_victim(void)
+{
+	if (!lock_waiting_take_verdict(LOCKS_VICTIM))
+		return;
+	if (current.timeout_ms != LOCKS_YIELDING)
+		pgstat_report_deadlock();
+	ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+					errdetail(DEADLOCK_DETAIL " Process %d was waiting for %s.", MyProcPid,
+							  awaited_object()),
+					errhint(DEADLOCK_HINT)));
+}
+
+void lock_waiting_through(NdNodeId node, uint32 pid)
+{
+	raise_if_victim();
+	if (pid == 0 || !cluster_runs_0_7())
+		lock_waiting_end();
+	else
+		lock_waiting_for_process((LockWait){.kind = LOCK_WAIT_OTHER,
+											.mode = KEY_REL_ACCESS_EXCLUSIVE,
+											.timeout_ms = LOCKS_YIELDING},
+								 node, pid);
+}
+
 long lock_waiting_check(void)
 {
 	long elapsed_ms = lock_waiting_elapsed_ms();
 	long sleep_ms = SLEEP_MS_MAX;
 
-	if (lock_waiting_take_verdict(LOCKS_VICTIM))
-	{
-		if (current.timeout_ms != LOCKS_YIELDING)
-			pgstat_report_deadlock();
-		ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
-						errdetail(DEADLOCK_DETAIL " Process %d was waiting for %s.", MyProcPid,
-								  awaited_object()),
-						errhint(DEADLOCK_HINT)));
-	}
+	raise_if_victim();
 	if (LockTimeout > 0 && elapsed_ms >= LockTimeout)
 		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 						errmsg("canceling statement due to lock timeout"),

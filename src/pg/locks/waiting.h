@@ -17,6 +17,11 @@
 extern void lock_waiting_begin(LockWait wait);
 /* Likewise, for a wait that no lock represents. As in PostgreSQL, a new blocker begins a new wait. */
 extern void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid);
+/*
+ * For a call that polls while another process waits on its behalf. It raises 40P01 if the last such
+ * wait was part of a cycle, and then names that process, or none if `pid` is 0.
+ */
+extern void lock_waiting_through(NdNodeId node, uint32 pid);
 
 /* How many waits this process has begun. */
 extern uint64 lock_waiting_count(void);

@@ -2,8 +2,9 @@
  * move_reports.c: exchanges the movers' progress between nodes (move_reports.h).
  *
  * A report is a message of WIRE_SERVICE_MOVES: u32 group, u32 source node, u32 tables done, u32
- * tables in total, u64 bytes done, u64 bytes in total, and the error as varint length and bytes. A
- * receiver ignores further bytes. Reports are only displayed, so one that is lost does no harm.
+ * tables in total, u64 bytes done, u64 bytes in total, the error as varint length and bytes, and
+ * since 0.7 u32 blocked PID. A receiver ignores further bytes. Reports are repeated, so one that is
+ * lost does no harm.
  */
 #include "move_reports.h"
 
@@ -48,8 +49,10 @@ static void receive_report(void *ctx, NdNodeId from, const uint8_t *data, size_t
 	report.progress.tables_total = nd_read_u32(&reader);
 	report.progress.bytes_done = nd_read_u64(&reader);
 	report.progress.bytes_total = nd_read_u64(&reader);
-	if (nd_read_text(&reader, report.progress.error, MOVE_ERROR_BYTES))
-		store_report(&report);
+	if (!nd_read_text(&reader, report.progress.error, MOVE_ERROR_BYTES))
+		return;
+	report.progress.blocked_pid = nd_read_u32(&reader); /* 0 if the report ends before it */
+	store_report(&report);
 }
 
 void move_reports_start(void)
@@ -71,6 +74,7 @@ static void send_report(NdGroupId group)
 	nd_buf_u64(&message, progress.bytes_done);
 	nd_buf_u64(&message, progress.bytes_total);
 	nd_buf_text(&message, progress.error);
+	nd_buf_u32(&message, progress.blocked_pid);
 	/* Only this process writes the list of members. */
 	for (uint32 i = 0; !message.failed && i < nodedb_shared->n_members; i++)
 		if (nodedb_shared->members[i].node != nodedb_shared->self)

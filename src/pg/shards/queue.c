@@ -343,7 +343,8 @@ static void begin_wait_for_worker(pid_t pid)
 
 static void call_step_worker(void *call)
 {
-	databases_run_watched(run_stored_step, call, sizeof(StepCall), begin_wait_for_worker);
+	databases_run_watched(MyDatabaseId, run_stored_step, call, sizeof(StepCall),
+						  begin_wait_for_worker);
 	lock_waiting_end();
 }
 

@@ -135,14 +135,8 @@ look(void *arg)
 static void
 check_deadlock(const Wait *w)
 {
-	if (w->blocker == 0 || !cluster_runs_0_7())
-	{
-		lock_waiting_end();
-		return;
-	}
-	lock_waiting_for_process((LockWait) {.kind = LOCK_WAIT_OTHER, .mode = KEY_REL_ACCESS_EXCLUSIVE, .timeout_ms = LOCKS_YIELDING},
-							 (NdNodeId) (w->blocker >> 32), (uint32) w->blocker);
-	(void) lock_waiting_check();
+	lock_waiting_through((NdNodeId) (w->blocker >> 32), (uint32) w->blocker);
+	(void) lock_waiting_check();	/* for lock_timeout */
 }
 
 static void

@@ -20,7 +20,9 @@
 #include "ddl/ddl_internal.h"
 #include "sequence/sequence.h"
 #include "state/worker/background.h"
+#include "state/worker/databases_run.h"
 #include "stop_event.h"
+#include "locks/waiting.h"
 #include "util/subtransaction.h"
 #include "util/unused_snapshot.h"
 
@@ -424,6 +426,12 @@ void convert_to_heap(void *arg)
 
 /* ---- in the calling session ---- */
 
+/* The worker may wait for a transaction that wants an advisory lock of this session. */
+static void wait_through_worker(pid_t pid)
+{
+	lock_waiting_through(nodedb_shared->self, (uint32) pid);
+}
+
 int convert_database(Oid database, void (*function)(void *arg))
 {
 	Oid reported = InvalidOid;
@@ -433,7 +441,8 @@ int convert_database(Oid database, void (*function)(void *arg))
 	{
 		Pass pass = {0};
 
-		databases_run(database, function, &pass, sizeof(pass));
+		databases_run_watched(database, function, &pass, sizeof(pass), wait_through_worker);
+		lock_waiting_through(0, 0);
 		converted += pass.converted;
 		if (pass.busy == 0)
 			return converted;

@@ -12,6 +12,7 @@
 #include "operate/adoption/adoption_internal.h"
 
 #include "hooks.h"
+#include "locks/waiting.h"
 #include "state/member/databases.h"
 #include "state/worker/background.h"
 #include "util/process_mode.h"
@@ -184,8 +185,10 @@ static void wait_for_transaction(const volatile PGPROC *proc, LocalTransactionId
 		}
 		if (reported)
 			unused_snapshot_release_waiters();
+		lock_waiting_through(nodedb_shared->self, (uint32) proc->pid);
 		background_sleep(POLL_MS);
 	}
+	lock_waiting_end();
 }
 
 static void wait_for_transactions(List *databases, bool only_writers)

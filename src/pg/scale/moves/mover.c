@@ -235,6 +235,8 @@ static void show_error(NdGroupId group, const char *message)
 	move_progress_get(group, &progress);
 	strlcpy(progress.error, message,
 			pg_mbcliplen(message, (int) strlen(message), MOVE_ERROR_BYTES - 1) + 1);
+	progress.blocked_pid =
+		groups[group].last_sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE ? MyProcPid : 0;
 	if (move_phase(group) != MOVE_LOADING)
 		progress.source = 0;
 	move_progress_set(group, &progress);

@@ -128,10 +128,15 @@ static bool last_step_has_failed(NdNodeId node, NdGroupId group)
 	return node != 0 && move_progress_of(node, group, &progress) && progress.error[0] != '\0';
 }
 
+NdNodeId replica_status_working_node(const NodeMove *move)
+{
+	return move->to == 0 || move->state == REPLICA_READY ? move->from : move->to;
+}
+
 char *replica_status_obstacle(const NodeMove *move)
 {
 	const NodeMember *target = replica_status_member(move->to);
-	NdNodeId worker = move->to == 0 || move->state == REPLICA_READY ? move->from : move->to;
+	NdNodeId worker = replica_status_working_node(move);
 	uint32 reason;
 
 	if (move->from == RECOVERY_AWAITED_NODE)

@@ -79,6 +79,8 @@ extern bool replica_status_is_unavailable(NdGroupId group);
 extern bool replica_status_is_under_replicated(NdGroupId group);
 /* Whether this node has the only rows of a group that was recovered with losses. */
 extern bool replica_status_is_sole_survivor(NdGroupId group);
+/* The node whose mover has to take the next step of a move. */
+extern NdNodeId replica_status_working_node(const NodeMove *move);
 /* Why a move cannot proceed, as a palloc'd clause, or NULL if this node knows of no obstacle. */
 extern char *replica_status_obstacle(const NodeMove *move);
 /* "group 2 from node 1 to node 4", or the like. */

@@ -163,10 +163,10 @@ void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg)
 	call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES, NULL);
 }
 
-void databases_run_watched(void (*function)(void *arg), void *arg, Size size,
+void databases_run_watched(Oid database, void (*function)(void *arg), void *arg, Size size,
 						   void (*started)(pid_t pid))
 {
-	call_in_worker(WORKER_DATABASE_TASK, MyDatabaseId, function, arg, size, MESSAGE_BYTES, started);
+	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, MESSAGE_BYTES, started);
 }
 
 void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg, Size size,

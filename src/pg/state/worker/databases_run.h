@@ -9,8 +9,8 @@
 /* The call reserves `detail_size` bytes of shared memory for the detail. */
 extern void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg,
 									  Size size, Size detail_size);
-/* Runs the function in this database, and tells the caller the worker's process ID. */
-extern void databases_run_watched(void (*function)(void *arg), void *arg, Size size,
+/* Like databases_run(), and tells the caller the worker's process ID. */
+extern void databases_run_watched(Oid database, void (*function)(void *arg), void *arg, Size size,
 								  void (*started)(pid_t pid));
 
 #endif
