@@ -408,6 +408,16 @@ def a_canceled_creation_can_be_repeated(c):
 
 
 @test
+def a_slot_is_refused_if_all_are_in_use(c):
+    with c.connect(1) as session:
+        session.execute("SELECT pg_create_physical_replication_slot('full' || i, false, true)"
+                        " FROM generate_series(1, current_setting('max_replication_slots')::int"
+                        " - (SELECT count(*) FROM pg_replication_slots)) i")
+        fails("53400", c.execute, 1, "CALL nodedb.create_slot('late', 'test_decoding')")
+    poll("free slots", lambda: not c.execute(1, "SELECT FROM pg_replication_slots WHERE temporary"))
+
+
+@test
 def a_slot_must_fit_the_pending_settings(c):
     for name, value in ("wal_level", "replica"), ("max_replication_slots", 0):
         c.execute(1, f"ALTER SYSTEM SET {name} = {value}")

@@ -45,6 +45,17 @@ static void insert_slot_row(void *arg)
 	r->made = slots_insert(r->name, r->plugin, 0);
 }
 
+static bool has_free_slot(void)
+{
+	bool found = false;
+
+	LWLockAcquire(ReplicationSlotControlLock, LW_SHARED);
+	for (int i = 0; i < max_replication_slots && !found; i++)
+		found = !ReplicationSlotCtl->replication_slots[i].in_use;
+	LWLockRelease(ReplicationSlotControlLock);
+	return found;
+}
+
 static void check_slot_request(const char *name)
 {
 	const ReplicationSlot *here;
@@ -63,6 +74,10 @@ static void check_slot_request(const char *name)
 						errmsg("logical decoding requires wal_level >= logical"),
 						errhint("Set wal_level to \"logical\" on every node, and restart the "
 								"nodes one at a time.")));
+	if (here == NULL && !has_free_slot())
+		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+						errmsg("all replication slots are in use"),
+						errhint("Free one or increase max_replication_slots.")));
 }
 
 static Datum make_result_row(FunctionCallInfo fcinfo, XLogRecPtr position)
