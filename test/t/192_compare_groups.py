@@ -209,26 +209,57 @@ def a_group_without_a_majority_holds_up_no_other_group(_):
         equal(c.value(3, "SELECT sum(v) FROM here"), "100")
 
 
+def await_tie(c):
+    a_round(c)
+    poll("the failed repair", lambda: "no majority" in (c.value(
+        1, "SELECT repair_error FROM nodedb.differing_tables") or ""), 120)
+
+
+def rebuild(c, node):
+    timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
+    before = c.value(node, timeline)
+    c.drop_other_database(node)
+    c.execute(node, "SELECT nodedb.rebuild()")
+    poll("the copy", lambda: c.value(node, timeline) != before, 180)
+
+
 @long_test
-def two_replicas_report_a_difference_and_a_third_one_decides_it(_):
+def a_third_replica_is_not_loaded_while_the_two_differ(_):
     with Cluster(3, init_options="data_groups => 2, replication_factor => 2", conf=CONF) as c:
         replicas.wait_settled(c)
         replicas.place(c, 2, [1, 2])
         create(c, "pair", 2)
-        c.expect_log("XX001|is damaged")
-        # A new replica is loaded from the leader. Automatic balancing spares a chosen one.
-        odd = leader(c, "pair")
-        c.execute(odd, "SELECT nodedb.transfer_leadership(2, $1)", 3 - odd)
-        behind_its_back(c, odd, "pair", "UPDATE pair SET v = 1000")
-        a_round(c)
-        poll("the failed repair", lambda: "no majority" in (c.value(
-            1, "SELECT repair_error FROM nodedb.differing_tables") or ""), 120)
-        equal([c.value(node, "SELECT sum(v) FROM pair") for node in (3 - odd, odd)],
-              ["100", "100000"])
-        replicas.set_factor(c, 3)
-        a_round(c)
-        wait_repaired(c, odd, "pair")
+        c.lead(2, 1)  # a new replica is loaded from the leader
+        behind_its_back(c, 1, "pair", "UPDATE pair SET v = 1000")
+        await_tie(c)
+        with c.connect(3) as admin:
+            admin.send("SELECT nodedb.set_replication_factor(3)")
+            poll("the refusal", lambda: c.execute(
+                3, "SELECT FROM nodedb.replicas r WHERE r::text LIKE '%rebuild the wrong one%'"))
+            equal([c.value(node, "SELECT sum(v) FROM pair") for node in (1, 2)], ["100000", "100"])
+            rebuild(c, 1)
+            admin.result(180)
+        c.wait_ready()
+        replicas.wait_settled(c)
         equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 3)
+
+
+@long_test
+def a_third_node_gets_no_copy_while_the_two_differ(_):
+    with Cluster(2, scope="server", conf=CONF) as c:
+        c.execute(1, "CREATE TABLE pair AS SELECT 1 AS v")
+        c.wait_caught_up()
+        behind_its_back(c, 1, "pair", "UPDATE pair SET v = 1000")
+        await_tie(c)
+        new = c.new_server()
+        with c.connect(new) as joiner:
+            joiner.send("SELECT nodedb.join_cluster('%s:%d', '%s', name => 'node3')"
+                        % (c.servers[2].host, c.servers[2].listen, c.token))
+            poll("the refusal", lambda: "remove the wrong one" in c.log(new))
+            c.execute(2, "SELECT nodedb.decommission_node(1)")
+            c.servers.pop(1).discard()
+        c.wait_ready()
+        equal([c.value(node, "SELECT v FROM pair") for node in c], ["1"] * 2)
 
 
 main()

@@ -74,6 +74,10 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it runs another major version of PostgreSQL");
 	else if (damage_table_count() > 0 || damage_tables_are_discarded())
 		copy_answer(request_id, m, WIRE_COPY_OVER, "it has damaged tables");
+	else if (damage_tied_table_count() > 0 && to->role != RAFT_VOTER)
+		copy_answer(
+			request_id, m, WIRE_COPY_OVER,
+			"a table differs between its two replicas, so rebuild or remove the wrong one first");
 	else if (worker_is_running(&sender))
 		copy_answer(request_id, m, WIRE_COPY_LATER, "it is sending a copy to another node");
 	else if ((stopped = frozen_group_reason()) != NULL)

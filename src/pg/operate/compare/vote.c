@@ -254,3 +254,60 @@ void vote_hold(Vote *vote)
 			return;
 	}
 }
+
+/* ---- ties ---- */
+
+typedef struct Ties
+{
+	List *relids;
+	MemoryContext context;
+} Ties;
+
+/* An unreadable table makes no tie, because it cannot be copied. */
+#define OPEN_DIFFERENCES                                                                           \
+	" FROM nodedb.differences d WHERE error IS NULL AND NOT EXISTS (SELECT FROM nodedb.repairs r"  \
+	" WHERE (r.schema, r.table_name) = (d.schema, d.table_name) AND r.number >= d.number)"
+
+static bool is_tied(const CompareRange *table)
+{
+	return internal_read(
+			   psprintf("SELECT" OPEN_DIFFERENCES " AND schema = $1 AND table_name = $2"
+						" AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
+						" ARRAY(SELECT node_id FROM (%s) h"
+						"  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
+						holders_query(table)),
+			   ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table)), 1) > 0;
+}
+
+static void find_ties(void *arg)
+{
+	Ties *ties = arg;
+	uint64 count = internal_read("SELECT DISTINCT schema, table_name" OPEN_DIFFERENCES, NULL, 0);
+	CompareRange *tables = palloc0(count * sizeof(CompareRange));
+
+	for (uint64 i = 0; i < count; i++)
+	{
+		strlcpy(tables[i].schema, internal_text(i, 1), NAMEDATALEN);
+		strlcpy(tables[i].table, internal_text(i, 2), NAMEDATALEN);
+	}
+	for (uint64 i = 0; i < count; i++)
+	{
+		Oid relid = range_table(&tables[i]);
+
+		if (OidIsValid(relid) && is_tied(&tables[i]))
+		{
+			MemoryContext old = MemoryContextSwitchTo(ties->context);
+
+			ties->relids = lappend_oid(ties->relids, relid);
+			MemoryContextSwitchTo(old);
+		}
+	}
+}
+
+List *vote_tied_tables(void)
+{
+	Ties ties = {NIL, CurrentMemoryContext};
+
+	session_internal(find_ties, &ties);
+	return ties.relids;
+}

@@ -46,6 +46,13 @@ typedef struct Vote
 /* Hold a vote, and repeat it a few times if answers are missing. Call outside a transaction. */
 extern void vote_hold(Vote *vote);
 
+/*
+ * The OIDs of the tables that are known to differ between their only two replicas. A third replica
+ * would be a copy of one, and its vote would settle the difference by chance. Call this in a
+ * transaction, once the extension has nodedb.repairs.
+ */
+extern List *vote_tied_tables(void);
+
 /* ---- inside this folder ---- */
 
 /* Votes share the reader's turns with the steps of a round. This bit tells them apart. */

@@ -182,6 +182,17 @@ static void count_differing_tables(void *arg)
 	pg_atomic_write_u32(&damage_repair_state()->differing_tables, (uint32) SPI_processed);
 }
 
+static uint32 count_tied_tables(void)
+{
+	uint32 count = 0;
+	ListCell *cell;
+
+	foreach (cell, vote_tied_tables())
+		count += OidIsValid(if_held(lfirst_oid(cell)));
+	pg_atomic_write_u32(&damage_repair_state()->tied_tables, count);
+	return count;
+}
+
 /* A database can get damaged tables while it is idle, from its template. */
 static void wake_damaged_databases(void)
 {
@@ -208,6 +219,9 @@ bool repair_start_if_needed(void)
 	if (!OidIsValid(get_relname_relid("differing_tables", schema)))
 		return true;
 	session_internal(count_differing_tables, &can_repair);
+	/* Nothing announces the end of a tie on the other node. */
+	if (can_repair && count_tied_tables() > 0)
+		settled = false;
 	/* The gauge and a successor of the repair worker need this lease worker. */
 	if (damage_repair_state()->repair_pid != 0)
 		return settled && databases_current_is_home();

@@ -49,6 +49,7 @@ static void init_repair_state(void *arg)
 
 	pg_atomic_init_u32(&state->repair_failed, 0);
 	pg_atomic_init_u32(&state->differing_tables, 0);
+	pg_atomic_init_u32(&state->tied_tables, 0);
 }
 
 static DatabaseStates repair_states = {sizeof(RepairState), init_repair_state};
@@ -84,6 +85,11 @@ bool damage_repair_has_failed(void)
 uint32 damage_differing_table_count(void)
 {
 	return database_states_sum(&repair_states, offsetof(RepairState, differing_tables));
+}
+
+uint32 damage_tied_table_count(void)
+{
+	return database_states_sum(&repair_states, offsetof(RepairState, tied_tables));
 }
 
 static uint64 make_key(Oid database_id, Oid relid)

@@ -41,6 +41,7 @@ typedef struct RepairState
 	int repair_pid;					   /* see worker_claim() */
 	pg_atomic_uint32 repair_failed;	   /* the repair worker: a listed table could not be repaired */
 	pg_atomic_uint32 differing_tables; /* housekeeping.c: of nodedb.differing_tables */
+	pg_atomic_uint32 tied_tables; /* likewise: those of vote_tied_tables() that this node holds */
 } RepairState;
 
 extern DamageShared *damage_shared;
@@ -52,6 +53,7 @@ extern void damage_shmem_init(void *at, bool found);
 extern RepairState *damage_repair_state(void);
 extern bool damage_repair_has_failed(void);
 extern uint32 damage_differing_table_count(void);
+extern uint32 damage_tied_table_count(void);
 
 /* The number of listed tables in all databases. Needs no database connection and raises no error. */
 extern int damage_table_count(void);
