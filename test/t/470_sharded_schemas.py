@@ -591,6 +591,35 @@ def a_listing_without_system_schemas_omits_nodedb(c):
 
 
 @test
+def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
+    c.execute(1, "CREATE TABLE votes (n int)")
+    for source, name, schema in (
+            ("information_schema.tables", "table_name", "table_schema"),
+            ("information_schema.columns", "table_name", "table_schema"),
+            ("pg_tables", "tablename", "schemaname"),
+            ("(SELECT * FROM pg_tables) t", "tablename", "schemaname"),
+            ("pg_class JOIN pg_namespace n ON n.oid = relnamespace", "relname", "nspname")):
+        query = f"SELECT {schema} FROM {source} WHERE "
+        for condition in "{} = $1", "lower({}) LIKE $1", "{} IN ($1, 'sessions')":
+            equal(c.execute(2, query + condition.format(name), "votes"), [("public",)], query)
+        assert c.execute(2, query + f"{name} = $1 AND {schema} = $2", "votes", "nodedb"), query
+    gnucash = "SELECT oid::regclass FROM pg_class WHERE relname !~ '^(pg|sql)_' AND relkind = 'r'"
+    equal([name for name, in c.execute(2, gnucash) if "votes" in name], ["votes"])
+    equal(c.value(2, "SELECT count(age(relfrozenxid)) FROM pg_class WHERE relname = 'votes'"), "2")
+    c.execute(1, "DROP TABLE votes")
+
+
+@test
+def sharding_warns_about_a_trigger_in_c(c):
+    c.execute(1, """CREATE EXTENSION tcn; CREATE TABLE watched (t int PRIMARY KEY);
+                    CREATE TRIGGER tell AFTER INSERT ON watched
+                        FOR EACH ROW EXECUTE FUNCTION triggered_change_notification()""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('watched', 't', 2)")
+    assert 'trigger "tell" will see the shards of table "watched"' in c.log(1)
+    c.execute(1, "DROP TABLE watched; DROP EXTENSION tcn")
+
+
+@test
 def indexes_with_long_names_are_built_in_parallel(c):
     def build(table):
         c.execute(1, f"CREATE INDEX ON parallel.{table} (t)")

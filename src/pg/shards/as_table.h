@@ -20,6 +20,8 @@ extern bool listing_needs_real_catalogs(Query *query);
 
 /* Hide the schema nodedb from a query on pg_namespace, if it excludes the system schemas. */
 extern void own_schema_hide(Query *query);
+/* Hide its relations from a query on pg_class that tests their names, but not their schemas. */
+extern void own_schema_hide_from_search(Query *query);
 
 /* ---- definitions.c ---- */
 

@@ -10,8 +10,10 @@
 #include "access/htup_details.h"
 #include "access/xlog.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_publication_rel.h"
+#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
@@ -142,6 +144,26 @@ static void report_triggers(void *arg)
 				 errhint("Assign the column with a default instead.")));
 }
 
+/* Most such functions work all the same, so this is never an error. */
+static void report_compiled_trigger(void *arg)
+{
+	Oid relid = *(Oid *) arg;
+
+	if (internal_run(
+			"SELECT tgname FROM pg_catalog.pg_trigger JOIN pg_catalog.pg_proc p ON p.oid = tgfoid"
+			" WHERE tgrelid = $1 AND tgtype & $2 <> 0 AND prolang = $3 LIMIT 1",
+			ARGUMENTS(ARGUMENT_OID(relid), ARGUMENT_INT4(TRIGGER_TYPE_ROW),
+					  ARGUMENT_OID(ClanguageId))) > 0)
+		ereport(
+			WARNING,
+			(errmsg("trigger \"%s\" will see the shards of table \"%s\"", internal_text(0, 1),
+					get_rel_name(relid)),
+			 errdetail("Its function is written in C, so it gets the name and OID of a shard "
+					   "instead of the table's."),
+			 errhint(
+				 "If it does not support partitioned tables, call nodedb.undistribute_table().")));
+}
+
 static void report_own_objects(void *arg)
 {
 	static const char query[] =
@@ -176,4 +198,6 @@ void shard_hazards_report(const Sharding *wanted, int level)
 	shard_hazards_report_publications(wanted->relid, level);
 	if (shard_tree_is_supported())
 		session_internal(report_triggers, &(TriggerCheck){wanted, level});
+	if (level == WARNING)
+		session_internal(report_compiled_trigger, (void *) &wanted->relid);
 }

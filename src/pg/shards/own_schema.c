@@ -3,6 +3,7 @@
  *
  * Migration tools take every schema that they do not know for the application's, and drop the tables
  * that their model lacks. They all exclude information_schema by name, so that condition is extended.
+ * Other programs look for tables by name alone, and would take nodedb.sessions for their "sessions".
  *
  * Invariant: a query stays as it is if it may ask for the schema nodedb, or reads a user's table.
  */
@@ -12,9 +13,12 @@
 
 #include "access/transam.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "parser/parsetree.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
@@ -79,21 +83,21 @@ static bool has_exclusion(Node *node, void *unused)
 	return find_exclusion(node) != NULL || expression_tree_walker(node, has_exclusion, NULL);
 }
 
-static bool may_want_own_schema(Node *node, void *unused)
+static bool may_want_own_schema(Node *node, bool *counts_parameters)
 {
 	const RangeTblEntry *table = (const RangeTblEntry *) node;
 
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, may_want_own_schema, NULL,
+		return query_tree_walker((Query *) node, may_want_own_schema, counts_parameters,
 								 QTW_IGNORE_JOINALIASES | QTW_EXAMINE_RTES_BEFORE);
 	if (IsA(node, RangeTblEntry))
 		return table->relid >= FirstNormalObjectId && table->relkind != RELKIND_VIEW;
 	if (IsA(node, Param))
-		return ((Param *) node)->paramkind == PARAM_EXTERN;
+		return *counts_parameters && ((Param *) node)->paramkind == PARAM_EXTERN;
 	return strstr(print_constant(node), "nodedb") != NULL ||
-		   expression_tree_walker(node, may_want_own_schema, NULL);
+		   expression_tree_walker(node, may_want_own_schema, counts_parameters);
 }
 
 static Node *extend_exclusions(Node *node, void *unused)
@@ -115,10 +119,147 @@ static Node *extend_exclusions(Node *node, void *unused)
 	return (Node *) make_andclause(list_make2(node, extension));
 }
 
+static bool may_hide(Query *query, bool counts_parameters)
+{
+	return !may_want_own_schema((Node *) query, &counts_parameters) &&
+		   !list_member_oid(fetch_search_path(false), nodedb_schema_oid()) &&
+		   !listing_needs_real_catalogs(query);
+}
+
+/* ---- searches by name ---- */
+
+/* A column of a table in one of the query's range tables. */
+typedef struct Origin
+{
+	RangeTblEntry *table;
+	int table_number;
+	AttrNumber column;
+} Origin;
+
+typedef struct NameSearch
+{
+	List *queries; /* the enclosing ones, innermost first */
+	bool is_in_condition;
+	List *named; /* an Origin for each tested pg_class.relname */
+	bool tests_schema;
+} NameSearch;
+
+/* Follows a column through joins, views and casts. The result has no table if it is computed. */
+static Origin find_origin(Node *value, List *queries)
+{
+	const Var *var = (Var *) value;
+	RangeTblEntry *table;
+
+	if (value != NULL && IsA(value, CoerceToDomain))
+		return find_origin((Node *) ((CoerceToDomain *) value)->arg, queries);
+	if (value != NULL && IsA(value, RelabelType))
+		return find_origin((Node *) ((RelabelType *) value)->arg, queries);
+	if (value == NULL || !IsA(value, Var) || var->varattno <= 0)
+		return (Origin){0};
+	queries = list_copy_tail(queries, (int) var->varlevelsup);
+	table = rt_fetch(var->varno, linitial_node(Query, queries)->rtable);
+	if (table->rtekind == RTE_JOIN)
+		return find_origin(list_nth(table->joinaliasvars, var->varattno - 1), queries);
+	if (table->rtekind == RTE_SUBQUERY && table->subquery->setOperations == NULL)
+		return find_origin(
+			(Node *) get_tle_by_resno(table->subquery->targetList, var->varattno)->expr,
+			lcons(table->subquery, queries));
+	return table->rtekind == RTE_RELATION ? (Origin){table, var->varno, var->varattno}
+										  : (Origin){0};
+}
+
+static void note_tested_column(Var *var, NameSearch *search)
+{
+	Origin origin = find_origin((Node *) var, search->queries);
+	Oid catalog = origin.table != NULL ? origin.table->relid : InvalidOid;
+
+	if (catalog == RelationRelationId && origin.column == Anum_pg_class_relname)
+		search->named =
+			lappend(search->named, memcpy(palloc(sizeof(origin)), &origin, sizeof(origin)));
+	else if (catalog == NamespaceRelationId ||
+			 (catalog == RelationRelationId && origin.column == Anum_pg_class_relnamespace))
+		search->tests_schema = true;
+}
+
+/* Whether the condition equates two columns that hold OIDs, which selects nothing. */
+static bool is_join(const Node *node)
+{
+	const OpExpr *test = (const OpExpr *) node;
+
+	return IsA(node, OpExpr) && test->opfuncid == F_OIDEQ && IsA(linitial(test->args), Var) &&
+		   IsA(llast(test->args), Var);
+}
+
+/* Before PostgreSQL 16, only the first entry of its own range table identifies an expanded view. */
+static bool is_view(const RangeTblEntry *subquery)
+{
+	const List *tables = subquery->subquery->rtable;
+	const RangeTblEntry *first = tables != NIL ? linitial(tables) : NULL;
+
+	return subquery->relkind == RELKIND_VIEW ||
+		   (first != NULL && first->rtekind == RTE_RELATION && first->relkind == RELKIND_VIEW);
+}
+
+/* The conditions inside a view are not the user's. */
+static bool examine_conditions(Node *node, NameSearch *search)
+{
+	bool was_in_condition = search->is_in_condition;
+
+	if (node == NULL || is_join(node))
+		return false;
+	if (IsA(node, RangeTblEntry))
+	{
+		const RangeTblEntry *table = (RangeTblEntry *) node;
+
+		if (table->rtekind == RTE_SUBQUERY && !is_view(table))
+			(void) examine_conditions((Node *) table->subquery, search);
+	}
+	else if (IsA(node, Query))
+	{
+		search->is_in_condition = false;
+		search->queries = lcons(node, search->queries);
+		(void) query_tree_walker((Query *) node, examine_conditions, search,
+								 QTW_IGNORE_JOINALIASES | QTW_IGNORE_RT_SUBQUERIES |
+									 QTW_EXAMINE_RTES_BEFORE);
+		search->queries = list_delete_first(search->queries);
+	}
+	else if (IsA(node, Var) && search->is_in_condition)
+		note_tested_column((Var *) node, search);
+	else
+	{
+		search->is_in_condition |= IsA(node, FromExpr);
+		(void) expression_tree_walker(node, examine_conditions, search);
+	}
+	search->is_in_condition = was_in_condition;
+	return false;
+}
+
+/* Unlike WHERE, this filter is also right below an outer join. */
+static void filter_relations(const Origin *origin)
+{
+	Var *schema =
+		makeVar(origin->table_number, Anum_pg_class_relnamespace, OIDOID, -1, InvalidOid, 0);
+	Const *own = makeConst(OIDOID, -1, InvalidOid, sizeof(Oid),
+						   ObjectIdGetDatum(nodedb_schema_oid()), false, true);
+	Expr *filter = (Expr *) makeFuncExpr(F_OIDNE, BOOLOID, list_make2(schema, own), InvalidOid,
+										 InvalidOid, COERCE_EXPLICIT_CALL);
+
+	origin->table->securityQuals = lappend(origin->table->securityQuals, filter);
+}
+
+void own_schema_hide_from_search(Query *query)
+{
+	NameSearch search = {0};
+	ListCell *cell;
+
+	(void) examine_conditions((Node *) query, &search);
+	if (search.named != NIL && !search.tests_schema && may_hide(query, false))
+		foreach (cell, search.named)
+			filter_relations(lfirst(cell));
+}
+
 void own_schema_hide(Query *query)
 {
-	if (has_exclusion((Node *) query, NULL) && !may_want_own_schema((Node *) query, NULL) &&
-		!list_member_oid(fetch_search_path(false), nodedb_schema_oid()) &&
-		!listing_needs_real_catalogs(query))
+	if (has_exclusion((Node *) query, NULL) && may_hide(query, true))
 		(void) extend_exclusions((Node *) query, NULL);
 }

@@ -101,7 +101,10 @@ PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 	if (reads.schemas)
 		own_schema_hide(query);
 	if (reads.relations)
+	{
+		own_schema_hide_from_search(query);
 		listing_hide_shards(query);
+	}
 	return planner_next(query, call);
 }
 
