@@ -5,7 +5,8 @@
  * In some runs one host has diverged ("strange"). Either only that host can apply some of its own
  * transactions, or only that host cannot apply some of the others'. Some time after a transaction
  * has been voided (a "strike"), the simulator removes the cause. A host that receives the entry
- * later could then apply it, but must not.
+ * later could then apply it, but must not. A host that was cut off is promised nothing (invariants
+ * 5 and 6 of src/node/dispute.c), so there the cause lasts until it has heard of the strike.
  *
  * In half of those runs the hosts follow release 0.7, from the start or after an upgrade. An
  * administrator then discards an entry, and the later ones apply once the cause is removed.
@@ -72,16 +73,23 @@ static bool all_read(Sim *s)
 	return true;
 }
 
+static bool is_mended(const Host *h)
+{
+	const Sim *s = h->sim;
+	bool was_cut_off = h->has_failed || host_status(h, 0).raft.leader == 0;
+
+	return s->n_strikes > 0 && (h->strikes == s->n_strikes || !was_cut_off) &&
+		   s->now > s->struck_at +
+						MENDED_TIMEOUTS * s->o.node.election_ticks * s->o.node.tick_ms * SIM_MS;
+}
+
 /* Is it one that the strange host's kind of trouble hits? */
 static bool can_apply(const Host *h, const Ticket *t)
 {
 	Sim *s = h->sim;
 	const LedgerEntry *e = entry_of(s, &t->parts[0]);
-	bool mended = s->n_strikes > 0 && s->now > s->struck_at + MENDED_TIMEOUTS *
-																  s->o.node.election_ticks *
-																  s->o.node.tick_ms * SIM_MS;
 
-	if (s->o.strange == 0 || e == NULL || s->phase == PHASE_FOUND || mended || !all_read(s) ||
+	if (s->o.strange == 0 || e == NULL || s->phase == PHASE_FOUND || is_mended(h) || !all_read(s) ||
 		t->parts[0].index <= s->strange_behind[t->parts[0].group] ||
 		nd_checksum(&e->txn.counter, sizeof e->txn.counter, e->txn.node) % 8 != 0)
 		return true;
@@ -246,9 +254,9 @@ bool disputes_step(Host *h, Ticket *t)
 				s->strikes[i].parts[0].index == t->parts[0].index)
 				h->passed[i] = true;
 		h->honours = h->strikes;
-		return true;
 	}
-	if (can_apply(h, t))
+	h->has_failed = !t->passed && !can_apply(h, t);
+	if (!h->has_failed)
 		return true;
 	answer = node_cannot_apply(h->node, e->txn, parts, t->n, "strange");
 	h->said = answer == NODE_DISPUTED_WAIT;
@@ -286,7 +294,7 @@ void disputes_recovered(const Host *h, uint32_t kept, uint32_t *honours, bool *p
 void disputes_begin(Host *h, uint32_t honours, const bool *passed)
 {
 	h->strikes = 0;
-	h->said = false;
+	h->said = h->has_failed = false;
 	h->honours = honours;
 	memcpy(h->passed, passed, sizeof h->passed);
 	disputes_durable(h);

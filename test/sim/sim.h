@@ -472,6 +472,7 @@ struct Host
 	bool		quarantined;
 	uint64_t	stood_at;		/* its applier stood at an entry then */
 	bool		said;			/* it has told that it cannot apply the first ticket that is left */
+	bool		has_failed;		/* its last attempt to apply a ticket has failed */
 	uint32_t	strikes;		/* that it has heard of, in this life */
 	uint32_t	honours;
 	uint32_t	durable_honours;
