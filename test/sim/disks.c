@@ -207,6 +207,9 @@ void disks_fill(Host *h)
 		return;
 	h->full = true;
 	s->full++;
+	/* A node truncates its log as space runs out, but here a new member needs all of it. */
+	if (!s->o.truncate && !s->o.snapshots)
+		memvfs_hide_space(h->disk);
 	memvfs_set_space(h->disk, memvfs_used(h->disk) + 1 + below(s, 3) * s->o.store.segment_bytes);
 	sim_trace(s, T_FULL, h->id, 0, 0, 0, 0, 0);
 	sim_post(s, sim_spread(&s->fault_rng, below(s, 3) ? 300 * SIM_MS : 2 * SIM_S), EV_SPACE, 0, h->id, 0);

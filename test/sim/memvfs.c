@@ -102,6 +102,7 @@ struct MemVfs
 	uint64_t	counts[MEMVFS_OPS];
 	bool		looking;
 	uint64_t	space;			/* 0: unlimited */
+	bool		hides_space;
 };
 
 static void *must(void *p)
@@ -616,7 +617,7 @@ static uint64_t mem_free_bytes(Vfs *v, const char *dir)
 	uint64_t	used = memvfs_used(m);
 
 	(void) dir;
-	if (m->space == 0)
+	if (m->space == 0 || m->hides_space)
 		return UINT64_MAX;
 	return m->space > used ? m->space - used : 0;
 }
@@ -842,6 +843,11 @@ void memvfs_look(MemVfs *m, bool looking)
 uint64_t memvfs_count(const MemVfs *m, MemVfsOp op)
 {
 	return m->counts[op];
+}
+
+void memvfs_hide_space(MemVfs *m)
+{
+	m->hides_space = true;
 }
 
 void memvfs_set_space(MemVfs *m, uint64_t bytes)

@@ -50,6 +50,7 @@ void		memvfs_look(MemVfs *m, bool looking);
 uint64_t	memvfs_count(const MemVfs *m, MemVfsOp op);		/* operations so far */
 /* No file may grow when all files together would exceed this: ND_FULL. */
 void		memvfs_set_space(MemVfs *m, uint64_t bytes);
+void		memvfs_hide_space(MemVfs *m);	/* report the free space as unknown */
 /* Xor one byte, in the cache and on the platter. False when there is no such byte. */
 bool		memvfs_flip(MemVfs *m, const char *path, uint64_t offset, uint8_t mask);
 /* Reads of any of these bytes fail with ND_IO, until the file is removed or memvfs_mend(). False when there is no such file. */
