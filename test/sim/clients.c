@@ -157,7 +157,7 @@ static void finish(Sim *s, Client *c)
 	c->state = CLIENT_IDLE;
 	c->outstanding = false;
 	c->op++;
-	wake(s, c, sim_spread(&s->client_rng, s->operations < OPERATIONS_FAST ? s->o.think_us : THINK_SLOW_US));
+	wake(s, c, sim_spread(&s->client_rng, c->probe || s->operations < OPERATIONS_FAST ? s->o.think_us : THINK_SLOW_US));
 }
 
 /* An aborted or unknown transaction with a reservation is over in the log only by its CANCEL, its TXN or its incarnation's fence. */
