@@ -349,6 +349,10 @@ def outcomes_of_a_cycle(c, sql, meanwhile=None):
 def a_read_only_transaction_cannot_reshard(c):
     for call in "change_shard_count('account', 9)", "undistribute_table('account')":
         fails("25006", c.execute, 1, "BEGIN READ ONLY; SELECT nodedb." + call)
+    with c.connect(1) as session:
+        session.execute("SET default_transaction_read_only = on")
+        error = fails("25006", session.execute, "CREATE INDEX CONCURRENTLY ON account (n)")
+        assert "cannot execute CREATE INDEX" in str(error), error
 
 
 @test

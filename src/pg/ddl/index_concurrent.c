@@ -1356,6 +1356,7 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	IndexStmt *analyzed;
 	bool calls_user_code;
 
+	PreventCommandIfReadOnly("CREATE INDEX");
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
 	major_upgrade_refuse_schema_change();
 	session_before_utility();
