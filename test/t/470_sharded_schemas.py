@@ -610,6 +610,27 @@ def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
 
 
 @test
+def shards_get_the_planner_hints_of_their_table(c):
+    def hints():
+        return c.execute(2, """SET LOCAL nodedb.show_shards = on; ANALYZE hinted;
+            SELECT DISTINCT n_distinct, (SELECT min(attstattarget) FROM pg_attribute
+                                         WHERE attrelid::regclass::text ~ '^hinted_.*_idx')
+            FROM pg_stats WHERE tablename ~ '^hinted_[0-9]+$' AND attname = 'n'""")
+
+    c.execute(1, """CREATE TABLE hinted AS SELECT g AS t, g AS n FROM generate_series(1, 99) g;
+                    CREATE INDEX hinted_idx ON hinted ((n + 1));
+                    ALTER TABLE hinted ALTER n SET (n_distinct = 7);
+                    ALTER INDEX hinted_idx ALTER 1 SET STATISTICS 333""")
+    for call in "create_distributed_table('hinted', 't', 2)", "change_shard_count('hinted', 4)":
+        c.execute(1, "SELECT nodedb." + call)
+        equal(hints(), [("7", "333")])
+    c.execute(1, "ALTER TABLE hinted ALTER n RESET (n_distinct);"
+                 " ALTER INDEX hinted_idx ALTER 1 SET STATISTICS 44")
+    equal(hints(), [("-1", "44")])
+    c.execute(1, "DROP TABLE hinted")
+
+
+@test
 def sharding_warns_about_a_trigger_in_c(c):
     c.execute(1, """CREATE EXTENSION tcn; CREATE TABLE watched (t int PRIMARY KEY);
                     CREATE TRIGGER tell AFTER INSERT ON watched

@@ -76,6 +76,17 @@ static bool changes_options(const AlterTableCmd *cmd)
 	return cmd->subtype == AT_SetRelOptions || cmd->subtype == AT_ResetRelOptions;
 }
 
+static bool changes_n_distinct(const AlterTableCmd *cmd)
+{
+	ListCell *cell;
+
+	if (cmd->subtype == AT_SetOptions || cmd->subtype == AT_ResetOptions)
+		foreach (cell, (List *) cmd->def)
+			if (strcmp(lfirst_node(DefElem, cell)->defname, "n_distinct") == 0)
+				return true;
+	return false;
+}
+
 /* PostgreSQL passes these on to a partition's triggers, except for those of deferrable keys. */
 static bool switches_triggers(const AlterTableCmd *cmd)
 {
@@ -199,7 +210,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
-		if (is_replaced(cmd) || cmd->subtype == AT_ChangeOwner ||
+		if (is_replaced(cmd) || changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(stmt->relation->inh &&
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||

@@ -93,6 +93,7 @@
 #include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/array.h"
+#include "utils/attoptcache.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
@@ -482,6 +483,31 @@ hand_statistics_down(Oid relid)
 	}
 }
 
+/* PostgreSQL never passes these on: a column's n_distinct, and the statistics target of an index's expression. */
+static void
+pass_planner_hints_down(Oid relid, const Oid *shards, int n_shards)
+{
+	ListCell   *index;
+	ListCell   *part;
+
+	for (AttrNumber column = 1; get_attname(relid, column, true) != NULL; column++)
+	{
+		const AttributeOpts *options = get_attribute_options(relid, column);
+
+		for (int i = 0; options != NULL && options->n_distinct != 0 && i < n_shards; i++)
+			run_part(psprintf("ALTER TABLE %s ALTER COLUMN %s SET (n_distinct = %.15g)", qualified(shards[i]),
+							  quote_identifier(get_attname(relid, column, false)), options->n_distinct));
+	}
+	foreach(index, ddl_shards_indexes(relid))
+	{
+		HeapTuple	att;
+
+		for (AttrNumber column = 1; (att = SearchSysCacheCopyAttNum(lfirst_oid(index), column)) != NULL; column++)
+			foreach(part, pg_statistics_target(att) >= 0 ? find_inheritance_children(lfirst_oid(index), NoLock) : NIL)
+				run_part(psprintf("ALTER INDEX %s ALTER COLUMN %d SET STATISTICS %d", qualified(lfirst_oid(part)), column, pg_statistics_target(att)));
+	}
+}
+
 /* PostgreSQL takes a new partition's constraints for valid, because it expects no rows. The planner would then skip the rows that violate a check. */
 static void
 hand_validity_down(Oid relid, const Oid *shards, int n_shards)
@@ -671,6 +697,8 @@ distribute(const Sharding *p, Rows rows)
 		ddl_shards_spread(p->relid, heap, shards, p->n_shards);
 	/* ALTER TABLE adds a missing TOAST table, which fails under this subcommand's lock. A prepared shard has one only now. */
 	hand_statistics_down(p->relid);
+	if (shard_tree_is_supported())
+		pass_planner_hints_down(p->relid, shards, p->n_shards);
 	drop(heap);
 	RemoveStatistics(p->relid, 0);
 	rel = table_open(p->relid, NoLock);
