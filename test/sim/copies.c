@@ -391,8 +391,11 @@ bool copies_plant(Host *h)
 			return false;
 		status = plant(h, i);
 		sim_trace(h->sim, T_PLANT, h->id, c->heads[i].group, status, exchanged, 0, 0);
-		if (status == ND_OK || (status == ND_INVALID && !exchanged))
+		if (status == ND_OK)
 			continue;
+		/* The extension stops at a refusal too, so the groups' IDs never have a gap. */
+		if (status == ND_INVALID && !exchanged)
+			break;
 		if (!disks_explain(h, status) && status != ND_BUSY && status != ND_FULL)
 			sim_fail(h->sim, "copy",
 					 "node %u group %u: the tables show entry %" PRIu64 ", the seed covers %" PRIu64
