@@ -10,7 +10,7 @@
  *
  * 1. Entries that some voter lacks are truncated only after group 0's meta record has released them
  *    (WireMeta.given_up). The leader of group 0 releases, for one group at a time, the entries that
- *    half of the voters have, counting eligible donors first. A majority has every committed entry,
+ *    half of the voters have, counting only eligible donors. A majority has every committed entry,
  *    so this delays truncation only while different members lag in different groups.
  * 2. member.c removes or demotes an eligible donor only if at least half of the remaining voters
  *    are eligible, so the others get their copies first. An unreachable voter cannot supply copies,
@@ -19,7 +19,8 @@
  * The record is needed because two nodes that cannot reach each other, but can both reach a third,
  * could each truncate a different group's log above the other node. A node may learn of the record
  * late, because a release is permanent and every eligible donor has the released entries. The
- * members' progress reports may also be old, because a member has at least what it reported.
+ * members' progress reports may also be old, because that only makes a member seem ineligible, and
+ * nothing is released while too few seem eligible.
  *
  * A witness has no tables, so "voters" means data voters throughout this file. With two data nodes
  * and a witness, a majority may therefore contain no eligible donor, but only after one data node
@@ -96,37 +97,33 @@ static uint64_t nth_largest(uint64_t *values, uint32_t count, uint32_t n)
 	return values[n - 1];
 }
 
-/* Return the last index that half of the remaining voters have, counting eligible donors first. */
+/*
+ * Return the last index that half of the remaining voters have, counting only eligible donors. If
+ * too few seem to be eligible, any of the others may be so, with a report that is old or missing.
+ */
 static uint64_t index_on_half_of_voters(const NodeGroup *g)
 {
 	const RaftConfiguration *c = raft_configuration(g->raft);
 	uint64_t whole[RAFT_MEMBERS_MAX];
-	uint64_t others[RAFT_MEMBERS_MAX];
+	uint64_t least = UINT64_MAX;
 	uint32_t n_whole = 0;
-	uint32_t n_others = 0;
-	uint32_t half;
-	uint64_t rest;
-	uint64_t all;
+	uint32_t n_voters = 0;
 
 	for (uint32_t i = 0; i < c->n; i++)
 	{
 		NdNodeId id = c->members[i].node;
+		uint64_t stored = stored_index(g, id);
 
 		if (!is_data_voter(g, &c->members[i]) || !node__stays(g, &c->members[i]))
 			continue;
+		n_voters++;
+		least = stored < least ? stored : least;
 		if (node__whole(g->node, id) || MUTANT(NODE_GIVE_UP_ALL))
-			whole[n_whole++] = stored_index(g, id);
-		else
-			others[n_others++] = stored_index(g, id);
+			whole[n_whole++] = stored;
 	}
-	half = (n_whole + n_others + 1) / 2;
-	if (half == 0)
+	if (n_voters == 0)
 		return 0;
-	if (n_whole >= half)
-		return nth_largest(whole, n_whole, half);
-	rest = nth_largest(others, n_others, half - n_whole);
-	all = n_whole > 0 ? nth_largest(whole, n_whole, n_whole) : rest;
-	return all < rest ? all : rest;
+	return 2 * n_whole >= n_voters ? nth_largest(whole, n_whole, (n_voters + 1) / 2) : least;
 }
 
 /* Return where a member's log starts, or UINT64_MAX if it has not reported that. */
