@@ -216,20 +216,24 @@ def writers_pass_a_conversion_that_waits_for_a_long_transaction(_):
 
 @test
 def adopting_and_leaving_fail_if_they_wait_for_a_transaction_that_waits_for_the_caller(_):
-    with Cluster(nodes=1, initialize=False) as c, c.connect(1) as holder, c.connect(1) as admin:
-        holder.execute("CREATE TABLE t (id int)")
-        for call, first in ((ADOPT % "NULL", "DELETE FROM t"),
-                            ("SELECT nodedb.leave_cluster()", "INSERT INTO t VALUES (1)")):
-            admin.execute("SELECT pg_advisory_lock(7)")
-            holder.execute("BEGIN; " + first)
-            holder.send("SELECT pg_advisory_xact_lock(7); COMMIT")
-            admin.send(call)
-            fails("40P01", admin.result, 60)
-            admin.execute("SELECT pg_advisory_unlock(7)")
-            holder.result(60)
-            admin.execute(call)
-        equal(c.value(1, "TABLE t"), "1")
-        c.leave_broken("the server has left the cluster")
+    """They first wait for writers, then for the table's lock, and at last for readers."""
+    insert = "INSERT INTO t VALUES (1)"
+    for before_adopting, before_leaving in (insert, "TABLE t"), ("DELETE FROM t", insert):
+        with Cluster(nodes=1, initialize=False) as c, c.connect(1) as holder, \
+                c.connect(1) as admin:
+            holder.execute("CREATE TABLE t (id int)")
+            for call, first in ((ADOPT % "NULL", before_adopting),
+                                ("SELECT nodedb.leave_cluster()", before_leaving)):
+                admin.execute("SELECT pg_advisory_lock(7)")
+                holder.execute("BEGIN; " + first)
+                holder.send("SELECT pg_advisory_xact_lock(7); COMMIT")
+                admin.send(call)
+                fails("40P01", admin.result, 60)
+                admin.execute("SELECT pg_advisory_unlock(7)")
+                holder.result(60)
+                admin.execute(call)
+            equal(c.value(1, "TABLE t"), "1")
+            c.leave_broken("the server has left the cluster")
 
 
 @test

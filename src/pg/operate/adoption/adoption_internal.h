@@ -8,6 +8,8 @@
 
 #include "state/member/adoption_state.h"
 
+#include "storage/lock.h"
+
 /* ---- state.c ---- */
 
 /*
@@ -30,6 +32,11 @@ extern void sessions_store_setting(Oid database, bool is_set);
 extern void sessions_reload_settings(void);
 /* Make the current database's sessions discard their plans when this transaction commits. */
 extern void sessions_discard_plans(void);
+/*
+ * Raise 40P01 if the transaction waits for this session. It asks PostgreSQL's detector, because the
+ * cluster's does not run before the cluster is created, or after the server has left it.
+ */
+extern void sessions_check_deadlock(VirtualTransactionId transaction);
 /* Wait for the transactions that have already written in one of these databases. */
 extern void sessions_wait_for_writers(List *databases);
 /* The same for all transactions that have begun. */

@@ -432,6 +432,16 @@ static void wait_through_worker(pid_t pid)
 	lock_waiting_through(nodedb_shared->self, (uint32) pid);
 }
 
+static void check_holders(Oid database, Oid relid)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_RELATION(tag, database, relid);
+	for (const VirtualTransactionId *holder = GetLockConflicts(&tag, ExclusiveLock, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+		sessions_check_deadlock(*holder);
+}
+
 int convert_database(Oid database, void (*function)(void *arg))
 {
 	Oid reported = InvalidOid;
@@ -441,7 +451,9 @@ int convert_database(Oid database, void (*function)(void *arg))
 	{
 		Pass pass = {0};
 
-		databases_run_watched(database, function, &pass, sizeof(pass), wait_through_worker);
+		/* In the first pass, an index build may still be waiting for this session's snapshot. */
+		databases_run_watched(database, function, &pass, sizeof(pass),
+							  OidIsValid(reported) ? wait_through_worker : NULL);
 		lock_waiting_through(0, 0);
 		converted += pass.converted;
 		if (pass.busy == 0)
@@ -456,6 +468,7 @@ int convert_database(Oid database, void (*function)(void *arg))
 									 database, pass.busy_relation)));
 		reported = pass.busy_relation;
 		unused_snapshot_release_waiters();
+		check_holders(database, pass.busy_relation);
 		background_sleep(PAUSE_MS);
 		background_sleep(PAUSE_MS); /* the worker's exit may have ended the first sleep */
 	}

@@ -17,6 +17,8 @@
 #include "state/worker/background.h"
 #include "util/process_mode.h"
 #include "util/setting_lookup.h"
+#include "util/setting_save.h"
+#include "util/subtransaction.h"
 #include "util/unused_snapshot.h"
 
 #include "access/parallel.h"
@@ -33,7 +35,8 @@
 #include "utils/timestamp.h"
 
 #define POLL_MS 10
-#define NOTICE_AFTER_MS 2000
+#define CHECK_EVERY_MS 2000
+#define PROBE_MS "50"
 
 typedef struct Setting
 {
@@ -170,22 +173,51 @@ List *sessions_local_listeners(void)
 
 /* ---- open transactions ---- */
 
+static void wait_briefly(void *transaction)
+{
+	int level = NewGUCNestLevel();
+
+	setting_save("deadlock_timeout", "1");
+	setting_save("lock_timeout", PROBE_MS);
+	setting_save("log_lock_waits", "off");
+	(void) VirtualXactLock(*(VirtualTransactionId *) transaction, true);
+	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
+	AtEOXact_GUC(true, level);
+}
+
+static bool is_timeout(void *transaction, const ErrorData *error)
+{
+	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
+}
+
+void sessions_check_deadlock(VirtualTransactionId transaction)
+{
+	unused_snapshot_release_waiters();
+	(void) subtransaction_try(wait_briefly, is_timeout, &transaction);
+}
+
 static void wait_for_transaction(const volatile PGPROC *proc, LocalTransactionId lxid)
 {
-	TimestampTz began = GetCurrentTimestamp();
+	TimestampTz checked = GetCurrentTimestamp();
 	bool reported = false;
 
 	while (pg_lxid(proc) == lxid)
 	{
-		if (!reported && TimestampDifferenceExceeds(began, GetCurrentTimestamp(), NOTICE_AFTER_MS))
+		VirtualTransactionId transaction;
+
+		GET_VXID_FROM_PGPROC(transaction, *proc);
+		if (transaction.localTransactionId == lxid &&
+			TimestampDifferenceExceeds(checked, GetCurrentTimestamp(), CHECK_EVERY_MS))
 		{
-			ereport(NOTICE,
-					(errmsg("waiting for the transaction of process %d to end", proc->pid)));
+			if (!reported)
+				ereport(NOTICE,
+						(errmsg("waiting for the transaction of process %d to end", proc->pid)));
 			reported = true;
+			sessions_check_deadlock(transaction);
+			checked = GetCurrentTimestamp();
 		}
 		if (reported)
-			unused_snapshot_release_waiters();
-		lock_waiting_through(nodedb_shared->self, (uint32) proc->pid);
+			lock_waiting_through(nodedb_shared->self, (uint32) proc->pid);
 		background_sleep(POLL_MS);
 	}
 	lock_waiting_end();
