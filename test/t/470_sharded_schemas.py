@@ -592,10 +592,13 @@ def a_listing_without_system_schemas_omits_nodedb(c):
 
 @test
 def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
-    c.execute(1, "CREATE TABLE votes (n int)")
+    c.execute(1, "CREATE TABLE votes (n int UNIQUE)")
     for source, name, schema in (
             ("information_schema.tables", "table_name", "table_schema"),
             ("information_schema.columns", "table_name", "table_schema"),
+            ("information_schema.table_constraints", "table_name", "table_schema"),
+            ("information_schema.tables JOIN information_schema.columns"
+             " USING (table_schema, table_name)", "table_name", "table_schema"),
             ("pg_tables", "tablename", "schemaname"),
             ("(SELECT * FROM pg_tables) t", "tablename", "schemaname"),
             ("pg_class JOIN pg_namespace n ON n.oid = relnamespace", "relname", "nspname")):
@@ -606,6 +609,10 @@ def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
     gnucash = "SELECT oid::regclass FROM pg_class WHERE relname !~ '^(pg|sql)_' AND relkind = 'r'"
     equal([name for name, in c.execute(2, gnucash) if "votes" in name], ["votes"])
     equal(c.value(2, "SELECT count(age(relfrozenxid)) FROM pg_class WHERE relname = 'votes'"), "2")
+    equal(c.execute(2, "SELECT FROM pg_attribute LEFT JOIN pg_class c ON c.oid = attrelid"
+                       " WHERE relname IS NULL OR relname = 'none'"), [])
+    plan = c.execute(2, "EXPLAIN SELECT relname FROM pg_class WHERE relname LIKE 'abc%'")
+    assert "Index Cond" in str(plan), plan
     c.execute(1, "DROP TABLE votes")
 
 

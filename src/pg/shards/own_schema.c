@@ -16,6 +16,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
+#include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
@@ -128,11 +129,12 @@ static bool may_hide(Query *query, bool counts_parameters)
 
 /* ---- searches by name ---- */
 
-/* A column of a table in one of the query's range tables. */
+/* A column of a table in the range table of some query. */
 typedef struct Origin
 {
-	RangeTblEntry *table;
+	Query *query;
 	int table_number;
+	Oid table;
 	AttrNumber column;
 } Origin;
 
@@ -140,54 +142,92 @@ typedef struct NameSearch
 {
 	List *queries; /* the enclosing ones, innermost first */
 	bool is_in_condition;
-	List *named; /* an Origin for each tested pg_class.relname */
-	bool tests_schema;
+	List *named;	/* an Origin for each tested pg_class.relname */
+	bool needs_all; /* it tests a schema, or looks for rows that have no relation */
 } NameSearch;
 
-/* Follows a column through joins, views and casts. The result has no table if it is computed. */
-static Origin find_origin(Node *value, List *queries)
+static List *find_origins(Node *value, List *queries);
+
+/* The tables of a set operation are its operands. */
+static List *find_origins_of_output(Query *query, AttrNumber output, List *queries)
+{
+	List *origins = NIL;
+	ListCell *cell;
+
+	check_stack_depth();
+	queries = lcons(query, list_copy(queries));
+	if (query->setOperations == NULL)
+		return find_origins((Node *) get_tle_by_resno(query->targetList, output)->expr, queries);
+	foreach (cell, query->rtable)
+		if (lfirst_node(RangeTblEntry, cell)->rtekind == RTE_SUBQUERY)
+			origins = list_concat(origins,
+								  find_origins_of_output(lfirst_node(RangeTblEntry, cell)->subquery,
+														 output, queries));
+	return origins;
+}
+
+/* Follows a column through joins, subqueries, views and casts. A computed one has no origin. */
+static List *find_origins(Node *value, List *queries)
 {
 	const Var *var = (Var *) value;
-	RangeTblEntry *table;
+	const RangeTblEntry *table;
+	Origin *origin;
 
 	if (value != NULL && IsA(value, CoerceToDomain))
-		return find_origin((Node *) ((CoerceToDomain *) value)->arg, queries);
+		return find_origins((Node *) ((CoerceToDomain *) value)->arg, queries);
 	if (value != NULL && IsA(value, RelabelType))
-		return find_origin((Node *) ((RelabelType *) value)->arg, queries);
+		return find_origins((Node *) ((RelabelType *) value)->arg, queries);
 	if (value == NULL || !IsA(value, Var) || var->varattno <= 0)
-		return (Origin){0};
+		return NIL;
 	queries = list_copy_tail(queries, (int) var->varlevelsup);
 	table = rt_fetch(var->varno, linitial_node(Query, queries)->rtable);
 	if (table->rtekind == RTE_JOIN)
-		return find_origin(list_nth(table->joinaliasvars, var->varattno - 1), queries);
-	if (table->rtekind == RTE_SUBQUERY && table->subquery->setOperations == NULL)
-		return find_origin(
-			(Node *) get_tle_by_resno(table->subquery->targetList, var->varattno)->expr,
-			lcons(table->subquery, queries));
-	return table->rtekind == RTE_RELATION ? (Origin){table, var->varno, var->varattno}
-										  : (Origin){0};
+		return find_origins(list_nth(table->joinaliasvars, var->varattno - 1), queries);
+	if (table->rtekind == RTE_SUBQUERY)
+		return find_origins_of_output(table->subquery, var->varattno, queries);
+	if (table->rtekind != RTE_RELATION)
+		return NIL;
+	origin = palloc(sizeof(Origin));
+	*origin = (Origin){linitial(queries), var->varno, table->relid, var->varattno};
+	return list_make1(origin);
 }
 
-static void note_tested_column(Var *var, NameSearch *search)
+/* `column` is 0 for any column. */
+static bool comes_from(Node *value, const NameSearch *search, Oid table, AttrNumber column)
 {
-	Origin origin = find_origin((Node *) var, search->queries);
-	Oid catalog = origin.table != NULL ? origin.table->relid : InvalidOid;
+	ListCell *cell;
 
-	if (catalog == RelationRelationId && origin.column == Anum_pg_class_relname)
-		search->named =
-			lappend(search->named, memcpy(palloc(sizeof(origin)), &origin, sizeof(origin)));
-	else if (catalog == NamespaceRelationId ||
-			 (catalog == RelationRelationId && origin.column == Anum_pg_class_relnamespace))
-		search->tests_schema = true;
+	foreach (cell, find_origins(value, search->queries))
+		if (((Origin *) lfirst(cell))->table == table &&
+			(column == 0 || ((Origin *) lfirst(cell))->column == column))
+			return true;
+	return false;
 }
 
-/* Whether the condition equates two columns that hold OIDs, which selects nothing. */
-static bool is_join(const Node *node)
+static bool is_schema(Node *value, const NameSearch *search)
 {
-	const OpExpr *test = (const OpExpr *) node;
+	return comes_from(value, search, NamespaceRelationId, 0) ||
+		   comes_from(value, search, RelationRelationId, Anum_pg_class_relnamespace);
+}
 
-	return IsA(node, OpExpr) && test->opfuncid == F_OIDEQ && IsA(linitial(test->args), Var) &&
-		   IsA(llast(test->args), Var);
+static void note_tested_column(Node *value, NameSearch *search)
+{
+	ListCell *cell;
+
+	search->needs_all |= is_schema(value, search);
+	foreach (cell, find_origins(value, search->queries))
+		if (((Origin *) lfirst(cell))->table == RelationRelationId &&
+			((Origin *) lfirst(cell))->column == Anum_pg_class_relname)
+			search->named = lappend(search->named, lfirst(cell));
+}
+
+/* Such a condition selects no schema. */
+static bool joins_schemas(const Node *node, const NameSearch *search)
+{
+	const List *operands = IsA(node, OpExpr) ? ((const OpExpr *) node)->args : NIL;
+
+	return list_length(operands) == 2 && is_schema(linitial(operands), search) &&
+		   is_schema(lsecond(operands), search);
 }
 
 /* Before PostgreSQL 16, only the first entry of its own range table identifies an expanded view. */
@@ -205,8 +245,11 @@ static bool examine_conditions(Node *node, NameSearch *search)
 {
 	bool was_in_condition = search->is_in_condition;
 
-	if (node == NULL || is_join(node))
+	if (node == NULL || (was_in_condition && joins_schemas(node, search)))
 		return false;
+	if (was_in_condition && IsA(node, NullTest))
+		search->needs_all |=
+			comes_from((Node *) ((NullTest *) node)->arg, search, RelationRelationId, 0);
 	if (IsA(node, RangeTblEntry))
 	{
 		const RangeTblEntry *table = (RangeTblEntry *) node;
@@ -224,7 +267,7 @@ static bool examine_conditions(Node *node, NameSearch *search)
 		search->queries = list_delete_first(search->queries);
 	}
 	else if (IsA(node, Var) && search->is_in_condition)
-		note_tested_column((Var *) node, search);
+		note_tested_column(node, search);
 	else
 	{
 		search->is_in_condition |= IsA(node, FromExpr);
@@ -234,17 +277,34 @@ static bool examine_conditions(Node *node, NameSearch *search)
 	return false;
 }
 
-/* Unlike WHERE, this filter is also right below an outer join. */
-static void filter_relations(const Origin *origin)
+static Node *make_filter(int table_number)
 {
-	Var *schema =
-		makeVar(origin->table_number, Anum_pg_class_relnamespace, OIDOID, -1, InvalidOid, 0);
+	Var *schema = makeVar(table_number, Anum_pg_class_relnamespace, OIDOID, -1, InvalidOid, 0);
 	Const *own = makeConst(OIDOID, -1, InvalidOid, sizeof(Oid),
 						   ObjectIdGetDatum(nodedb_schema_oid()), false, true);
-	Expr *filter = (Expr *) makeFuncExpr(F_OIDNE, BOOLOID, list_make2(schema, own), InvalidOid,
-										 InvalidOid, COERCE_EXPLICIT_CALL);
 
-	origin->table->securityQuals = lappend(origin->table->securityQuals, filter);
+	return (Node *) makeFuncExpr(F_OIDNE, BOOLOID, list_make2(schema, own), InvalidOid, InvalidOid,
+								 COERCE_EXPLICIT_CALL);
+}
+
+/*
+ * Puts the filter right above the table in a join tree. WHERE would be wrong below an outer join, and
+ * a security condition would keep LIKE from using the index.
+ */
+static Node *filter_table(Node *tree, int table_number)
+{
+	ListCell *cell;
+
+	if (IsA(tree, RangeTblRef) && ((RangeTblRef *) tree)->rtindex == table_number)
+		return (Node *) makeFromExpr(list_make1(tree), make_filter(table_number));
+	if (IsA(tree, JoinExpr))
+	{
+		((JoinExpr *) tree)->larg = filter_table(((JoinExpr *) tree)->larg, table_number);
+		((JoinExpr *) tree)->rarg = filter_table(((JoinExpr *) tree)->rarg, table_number);
+	}
+	foreach (cell, IsA(tree, FromExpr) ? ((FromExpr *) tree)->fromlist : NIL)
+		lfirst(cell) = filter_table(lfirst(cell), table_number);
+	return tree;
 }
 
 void own_schema_hide_from_search(Query *query)
@@ -253,9 +313,10 @@ void own_schema_hide_from_search(Query *query)
 	ListCell *cell;
 
 	(void) examine_conditions((Node *) query, &search);
-	if (search.named != NIL && !search.tests_schema && may_hide(query, false))
+	if (search.named != NIL && !search.needs_all && may_hide(query, false))
 		foreach (cell, search.named)
-			filter_relations(lfirst(cell));
+			(void) filter_table((Node *) ((Origin *) lfirst(cell))->query->jointree,
+								((Origin *) lfirst(cell))->table_number);
 }
 
 void own_schema_hide(Query *query)
