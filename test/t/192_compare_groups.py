@@ -235,11 +235,28 @@ def a_third_replica_is_not_loaded_while_the_two_differ(_):
         with c.connect(3) as admin:
             admin.send("SELECT nodedb.set_replication_factor(3)")
             poll("the refusal", lambda: c.execute(
-                3, "SELECT FROM nodedb.replicas r WHERE r::text LIKE '%rebuild the wrong one%'"))
+                3, "SELECT FROM nodedb.replicas r WHERE r::text LIKE '%remove the wrong one%'"))
             equal([c.value(node, "SELECT sum(v) FROM pair") for node in (1, 2)], ["100000", "100"])
             rebuild(c, 1)
             admin.result(180)
         c.wait_ready()
+        replicas.wait_settled(c)
+        equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 3)
+
+
+@long_test
+def the_wrong_one_of_two_replicas_can_be_removed(_):
+    with Cluster(4, init_options="data_groups => 2, replication_factor => 2", conf=CONF) as c:
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [2, 4])
+        create(c, "pair", 2)
+        c.lead(2, 4)
+        behind_its_back(c, 4, "pair", "UPDATE pair SET v = 1000")
+        await_tie(c)
+        for call in "place_table('pair', 1)", "create_distributed_table('pair', 'id', 2)":
+            fails("55000", c.execute, 1, "SELECT nodedb." + call)
+        c.execute(1, "SELECT nodedb.decommission_node(4)")
+        c.servers.pop(4).discard()
         replicas.wait_settled(c)
         equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 3)
 

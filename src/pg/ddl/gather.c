@@ -26,6 +26,7 @@
 #include "shard_lock.h"
 
 #include "state/replica/held_rows.h"
+#include "operate/compare/vote.h"
 #include "placement.h"
 #include "state/replica/regroup.h"
 #include "state/replica/replica_status.h"
@@ -282,6 +283,7 @@ Oid gather_begin_move(const DdlCommand *c)
 	else
 		LockRelationOid(relid, AccessExclusiveLock);
 	sources = tables_with_storage(relid, AccessExclusiveLock);
+	vote_refuse_tied_tables(sources);
 	ddl_rewrite_announce(sources);
 	if (IsA(c->stmt, SecLabelStmt))
 	{

@@ -20,6 +20,8 @@
 #include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define ATTEMPTS 30
@@ -268,15 +270,35 @@ typedef struct Ties
 	" FROM nodedb.differences d WHERE error IS NULL AND NOT EXISTS (SELECT FROM nodedb.repairs r"  \
 	" WHERE (r.schema, r.table_name) = (d.schema, d.table_name) AND r.number >= d.number)"
 
+/* The administrator has then chosen the remaining rows. */
+static bool is_leaving_peer(Datum node)
+{
+	const NodeMember *member;
+	bool is_leaving;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	member = replica_status_member(DatumGetUInt32(node));
+	is_leaving = member != NULL && member->leaving && member->node != nodedb_shared->self;
+	LWLockRelease(nodedb_shared->status_lock);
+	return is_leaving;
+}
+
 static bool is_tied(const CompareRange *table)
 {
-	return internal_read(
-			   psprintf("SELECT" OPEN_DIFFERENCES " AND schema = $1 AND table_name = $2"
-						" AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
-						" ARRAY(SELECT node_id FROM (%s) h"
-						"  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
-						holders_query(table)),
-			   ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table)), 1) > 0;
+	Datum node;
+	uint64 count = internal_read(
+		psprintf("SELECT node_id, other_node" OPEN_DIFFERENCES
+				 " AND schema = $1 AND table_name = $2"
+				 " AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
+				 " ARRAY(SELECT node_id FROM (%s) h"
+				 "  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
+				 holders_query(table)),
+		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table)), 1);
+
+	for (int column = 1; count > 0 && column <= 2; column++)
+		if (get_column(0, column, &node) && is_leaving_peer(node))
+			return false;
+	return count > 0;
 }
 
 static void find_ties(void *arg)
@@ -308,6 +330,24 @@ List *vote_tied_tables(void)
 {
 	Ties ties = {NIL, CurrentMemoryContext};
 
-	session_internal(find_ties, &ties);
+	if (OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())))
+		session_internal(find_ties, &ties);
 	return ties.relids;
+}
+
+void vote_refuse_tied_tables(const List *relids)
+{
+	ListCell *cell;
+
+	PushActiveSnapshot(GetLatestSnapshot());
+	foreach (cell, vote_tied_tables())
+		if (list_member_oid(relids, lfirst_oid(cell)))
+			ereport(ERROR,
+					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					 errmsg("the two replicas of table \"%s\" differ, so rebuild or remove the "
+							"wrong one first",
+							get_rel_name(lfirst_oid(cell))),
+					 errdetail("A copy of the wrong rows would outvote or replace the right ones."),
+					 errhint("See nodedb.status().")));
+	PopActiveSnapshot();
 }

@@ -48,10 +48,11 @@ extern void vote_hold(Vote *vote);
 
 /*
  * The OIDs of the tables that are known to differ between their only two replicas. A third replica
- * would be a copy of one, and its vote would settle the difference by chance. Call this in a
- * transaction, once the extension has nodedb.repairs.
+ * would be a copy of one, and its vote would settle the difference by chance. It needs a transaction.
  */
 extern List *vote_tied_tables(void);
+/* For a command that would copy these tables from one of their replicas. */
+extern void vote_refuse_tied_tables(const List *relids);
 
 /* ---- inside this folder ---- */
 

@@ -220,7 +220,7 @@ bool repair_start_if_needed(void)
 		return true;
 	session_internal(count_differing_tables, &can_repair);
 	/* Nothing announces the end of a tie on the other node. */
-	if (can_repair && count_tied_tables() > 0)
+	if (count_tied_tables() > 0)
 		settled = false;
 	/* The gauge and a successor of the repair worker need this lease worker. */
 	if (damage_repair_state()->repair_pid != 0)

@@ -248,18 +248,6 @@ static void serve_align(NdGroupId group, StringInfo request, StringInfo reply)
 		raise_changed(group);
 }
 
-static void refuse_tied_table(Relation rel)
-{
-	PushActiveSnapshot(GetLatestSnapshot());
-	if (list_member_oid(vote_tied_tables(), RelationGetRelid(rel)))
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("the two replicas of table \"%s\" differ, so rebuild the wrong one first",
-						RelationGetRelationName(rel)),
-				 errdetail("A copy of the wrong rows would outvote or replace the right ones.")));
-	PopActiveSnapshot();
-}
-
 static void serve_open(NdGroupId group, StringInfo request, StringInfo reply)
 {
 	MovePosition required = moves__get_position(request);
@@ -273,7 +261,7 @@ static void serve_open(NdGroupId group, StringInfo request, StringInfo reply)
 		placement_group(RelationGetRelid(rel)) != group || replicas_group_is_remote(group))
 		raise_changed(group);
 	damage_check_access(rel);
-	refuse_tied_table(rel);
+	vote_refuse_tied_tables(list_make1_oid(RelationGetRelid(rel)));
 	scan.snapshot = RegisterSnapshotOnOwner(GetLatestSnapshot(), TopTransactionResourceOwner);
 	scan.lxid = pg_lxid(MyProc);
 	scan.id = (uint64) nodedb_shared->self << 48 ^ (uint64) GetCurrentTimestamp();
