@@ -492,7 +492,7 @@ pass_planner_hints_down(Oid relid, const Oid *shards, int n_shards)
 
 	for (AttrNumber column = 1; get_attname(relid, column, true) != NULL; column++)
 	{
-		const AttributeOpts *options = get_attribute_options(relid, column);
+		const AttributeOpts *options = SearchSysCacheCopyAttNum(relid, column) == NULL ? NULL : get_attribute_options(relid, column);	/* a dropped one keeps them */
 
 		for (int i = 0; options != NULL && options->n_distinct != 0 && i < n_shards; i++)
 			run_part(psprintf("ALTER TABLE %s ALTER COLUMN %s SET (n_distinct = %.15g)", qualified(shards[i]),
