@@ -609,8 +609,13 @@ def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
     gnucash = "SELECT oid::regclass FROM pg_class WHERE relname !~ '^(pg|sql)_' AND relkind = 'r'"
     equal([name for name, in c.execute(2, gnucash) if "votes" in name], ["votes"])
     equal(c.value(2, "SELECT count(age(relfrozenxid)) FROM pg_class WHERE relname = 'votes'"), "2")
-    equal(c.execute(2, "SELECT FROM pg_attribute LEFT JOIN pg_class c ON c.oid = attrelid"
-                       " WHERE relname IS NULL OR relname = 'none'"), [])
+    for orphans in ("LEFT JOIN pg_class c ON c.oid = attrelid WHERE coalesce(relname, '') = ''",
+                    "WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = attrelid AND relname > '')",
+                    "WHERE attrelid NOT IN (SELECT oid FROM pg_class WHERE relname > '')"):
+        equal(c.execute(2, "SELECT FROM pg_attribute " + orphans), [], orphans)
+    equal(c.value(2, "SELECT EXISTS (SELECT FROM pg_class WHERE relname = 'sessions')"), "f")
+    many = " OR ".join(f"relname = 'absent{i}'" for i in range(10000))
+    equal(c.execute(2, "SELECT FROM pg_class WHERE " + many), [])
     plan = c.execute(2, "EXPLAIN SELECT relname FROM pg_class WHERE relname LIKE 'abc%'")
     assert "Index Cond" in str(plan), plan
     c.execute(1, "DROP TABLE votes")
@@ -624,7 +629,9 @@ def shards_get_the_planner_hints_of_their_table(c):
                                          WHERE attrelid::regclass::text ~ '^hinted_.*_idx')
             FROM pg_stats WHERE tablename ~ '^hinted_[0-9]+$' AND attname = 'n'""")
 
-    c.execute(1, """CREATE TABLE hinted AS SELECT g AS t, g AS n FROM generate_series(1, 99) g;
+    c.execute(1, """CREATE TABLE hinted AS SELECT g t, g n, g gone FROM generate_series(1, 99) g;
+                    ALTER TABLE hinted ALTER gone SET (n_distinct = 3);
+                    ALTER TABLE hinted DROP gone;
                     CREATE INDEX hinted_idx ON hinted ((n + 1));
                     ALTER TABLE hinted ALTER n SET (n_distinct = 7);
                     ALTER INDEX hinted_idx ALTER 1 SET STATISTICS 333""")

@@ -143,7 +143,7 @@ typedef struct NameSearch
 	List *queries; /* the enclosing ones, innermost first */
 	bool is_in_condition;
 	List *named;	/* an Origin for each tested pg_class.relname */
-	bool needs_all; /* it tests a schema, or looks for rows that have no relation */
+	bool needs_all; /* it tests a schema, or may look for rows that have no relation */
 } NameSearch;
 
 static List *find_origins(Node *value, List *queries);
@@ -210,6 +210,17 @@ static bool is_schema(Node *value, const NameSearch *search)
 		   comes_from(value, search, RelationRelationId, Anum_pg_class_relnamespace);
 }
 
+static bool is_named(const Origin *origin, const NameSearch *search)
+{
+	ListCell *cell;
+
+	foreach (cell, search->named)
+		if (((Origin *) lfirst(cell))->query == origin->query &&
+			((Origin *) lfirst(cell))->table_number == origin->table_number)
+			return true;
+	return false;
+}
+
 static void note_tested_column(Node *value, NameSearch *search)
 {
 	ListCell *cell;
@@ -217,7 +228,8 @@ static void note_tested_column(Node *value, NameSearch *search)
 	search->needs_all |= is_schema(value, search);
 	foreach (cell, find_origins(value, search->queries))
 		if (((Origin *) lfirst(cell))->table == RelationRelationId &&
-			((Origin *) lfirst(cell))->column == Anum_pg_class_relname)
+			((Origin *) lfirst(cell))->column == Anum_pg_class_relname &&
+			!is_named(lfirst(cell), search))
 			search->named = lappend(search->named, lfirst(cell));
 }
 
@@ -228,6 +240,13 @@ static bool joins_schemas(const Node *node, const NameSearch *search)
 
 	return list_length(operands) == 2 && is_schema(linitial(operands), search) &&
 		   is_schema(lsecond(operands), search);
+}
+
+/* Other catalogs' rows would look like orphans if they were compared with a filtered subquery. */
+static bool links_relations(Var *var, const NameSearch *search)
+{
+	return list_length(search->queries) > 1 && var->vartype == OIDOID &&
+		   (var->varlevelsup > 0 || !search->is_in_condition);
 }
 
 /* Before PostgreSQL 16, only the first entry of its own range table identifies an expanded view. */
@@ -247,9 +266,7 @@ static bool examine_conditions(Node *node, NameSearch *search)
 
 	if (node == NULL || (was_in_condition && joins_schemas(node, search)))
 		return false;
-	if (was_in_condition && IsA(node, NullTest))
-		search->needs_all |=
-			comes_from((Node *) ((NullTest *) node)->arg, search, RelationRelationId, 0);
+	search->needs_all |= IsA(node, Var) && links_relations((Var *) node, search);
 	if (IsA(node, RangeTblEntry))
 	{
 		const RangeTblEntry *table = (RangeTblEntry *) node;
@@ -288,20 +305,20 @@ static Node *make_filter(int table_number)
 }
 
 /*
- * Puts the filter right above the table in a join tree. WHERE would be wrong below an outer join, and
- * a security condition would keep LIKE from using the index.
+ * Puts the filter right above the table in a join tree, unless an outer join would then show orphans.
+ * A security condition would keep LIKE from using the index.
  */
 static Node *filter_table(Node *tree, int table_number)
 {
+	JoinExpr *join = (JoinExpr *) tree;
 	ListCell *cell;
 
 	if (IsA(tree, RangeTblRef) && ((RangeTblRef *) tree)->rtindex == table_number)
 		return (Node *) makeFromExpr(list_make1(tree), make_filter(table_number));
-	if (IsA(tree, JoinExpr))
-	{
-		((JoinExpr *) tree)->larg = filter_table(((JoinExpr *) tree)->larg, table_number);
-		((JoinExpr *) tree)->rarg = filter_table(((JoinExpr *) tree)->rarg, table_number);
-	}
+	if (IsA(tree, JoinExpr) && (join->jointype == JOIN_INNER || join->jointype == JOIN_LEFT))
+		join->larg = filter_table(join->larg, table_number);
+	if (IsA(tree, JoinExpr) && (join->jointype == JOIN_INNER || join->jointype == JOIN_RIGHT))
+		join->rarg = filter_table(join->rarg, table_number);
 	foreach (cell, IsA(tree, FromExpr) ? ((FromExpr *) tree)->fromlist : NIL)
 		lfirst(cell) = filter_table(lfirst(cell), table_number);
 	return tree;
