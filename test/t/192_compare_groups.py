@@ -256,6 +256,7 @@ def the_wrong_one_of_two_replicas_can_be_removed(_):
         for call in "place_table('pair', 1)", "create_distributed_table('pair', 'id', 2)":
             fails("55000", c.execute, 1, "SELECT nodedb." + call)
         c.execute(1, "SELECT nodedb.decommission_node(4)")
+        assert "node 4 has one of the two differing replicas of table public.pair" in c.log(1)
         c.servers.pop(4).discard()
         replicas.wait_settled(c)
         equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 3)

@@ -19,6 +19,7 @@
 #include "state/member/cluster_version.h"
 #include "state/member/mailbox.h"
 #include "locks/waiting.h"
+#include "operate/compare/vote.h"
 #include "placement.h"
 #include "state/replica/move_state.h"
 #include "scale/remote/group_sizes.h"
@@ -28,6 +29,7 @@
 #include "state/worker/background.h"
 #include "state/replica/whole_node.h"
 #include "state/member/zone.h"
+#include "util/relation_name.h"
 #include "util/unused_snapshot.h"
 
 #include "access/xact.h"
@@ -521,6 +523,19 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 				 errhint("Repair one of them first. See nodedb.status() on those nodes.")));
 }
 
+/* This is how an administrator gives up the wrong rows, but they may be the right ones. */
+static void warn_about_ties(NdNodeId node)
+{
+	ListCell *cell;
+
+	foreach (cell, serving_check().reason == SERVING_READY ? vote_tied_tables(node) : NIL)
+		ereport(WARNING,
+				(errmsg("node %u has one of the two differing replicas of table %s", node,
+						relation_qualified_name(lfirst_oid(cell))),
+				 errdetail("The other replica's rows will remain."),
+				 errhint("If those are the wrong ones, restore the table from a backup.")));
+}
+
 void replica_moves_check_removal(NdNodeId node)
 {
 	const NodeMember *member;
@@ -533,6 +548,7 @@ void replica_moves_check_removal(NdNodeId node)
 	if (nodedb_shared == NULL)
 		return;
 	refuse_removal_of_last_tables(node);
+	warn_about_ties(node);
 	if (!replicas_are_partial())
 		return;
 	PreventInTransactionBlock(true, "removing a node");

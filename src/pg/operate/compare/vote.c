@@ -261,6 +261,7 @@ void vote_hold(Vote *vote)
 
 typedef struct Ties
 {
+	NdNodeId party;
 	List *relids;
 	MemoryContext context;
 } Ties;
@@ -283,17 +284,20 @@ static bool is_leaving_peer(Datum node)
 	return is_leaving;
 }
 
-static bool is_tied(const CompareRange *table)
+static bool is_tied(const CompareRange *table, NdNodeId party)
 {
 	Datum node;
 	uint64 count = internal_read(
 		psprintf("SELECT node_id, other_node" OPEN_DIFFERENCES
 				 " AND schema = $1 AND table_name = $2"
+				 " AND $3 IN (0, node_id, other_node)"
 				 " AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
 				 " ARRAY(SELECT node_id FROM (%s) h"
 				 "  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
 				 holders_query(table)),
-		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table)), 1);
+		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table),
+				  ARGUMENT_INT4((int32) party)),
+		1);
 
 	for (int column = 1; count > 0 && column <= 2; column++)
 		if (get_column(0, column, &node) && is_leaving_peer(node))
@@ -316,7 +320,7 @@ static void find_ties(void *arg)
 	{
 		Oid relid = range_table(&tables[i]);
 
-		if (OidIsValid(relid) && is_tied(&tables[i]))
+		if (OidIsValid(relid) && is_tied(&tables[i], ties->party))
 		{
 			MemoryContext old = MemoryContextSwitchTo(ties->context);
 
@@ -326,9 +330,9 @@ static void find_ties(void *arg)
 	}
 }
 
-List *vote_tied_tables(void)
+List *vote_tied_tables(NdNodeId party)
 {
-	Ties ties = {NIL, CurrentMemoryContext};
+	Ties ties = {party, NIL, CurrentMemoryContext};
 
 	if (OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())))
 		session_internal(find_ties, &ties);
@@ -340,7 +344,7 @@ void vote_refuse_tied_tables(const List *relids)
 	ListCell *cell;
 
 	PushActiveSnapshot(GetLatestSnapshot());
-	foreach (cell, vote_tied_tables())
+	foreach (cell, vote_tied_tables(0))
 		if (list_member_oid(relids, lfirst_oid(cell)))
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -48,9 +48,10 @@ extern void vote_hold(Vote *vote);
 
 /*
  * The OIDs of the tables that are known to differ between their only two replicas. A third replica
- * would be a copy of one, and its vote would settle the difference by chance. It needs a transaction.
+ * would be a copy of one, and its vote would settle the difference by chance. Unless `party` is 0, it
+ * must be one of the two. This needs a transaction.
  */
-extern List *vote_tied_tables(void);
+extern List *vote_tied_tables(NdNodeId party);
 /* For a command that would copy these tables from one of their replicas. */
 extern void vote_refuse_tied_tables(const List *relids);
 

@@ -184,11 +184,8 @@ static void count_differing_tables(void *arg)
 
 static uint32 count_tied_tables(void)
 {
-	uint32 count = 0;
-	ListCell *cell;
+	uint32 count = (uint32) list_length(vote_tied_tables(nodedb_shared->self));
 
-	foreach (cell, vote_tied_tables())
-		count += OidIsValid(if_held(lfirst_oid(cell)));
 	pg_atomic_write_u32(&damage_repair_state()->tied_tables, count);
 	return count;
 }
