@@ -19,7 +19,7 @@
 #include "state/member/cluster_version.h"
 #include "state/member/mailbox.h"
 #include "locks/waiting.h"
-#include "operate/compare/vote.h"
+#include "operate/compare/ties.h"
 #include "placement.h"
 #include "state/replica/move_state.h"
 #include "scale/remote/group_sizes.h"
@@ -528,7 +528,7 @@ static void warn_about_ties(NdNodeId node)
 {
 	ListCell *cell;
 
-	foreach (cell, serving_check().reason == SERVING_READY ? vote_tied_tables(node) : NIL)
+	foreach (cell, serving_check().reason == SERVING_READY ? ties_list_tables(node) : NIL)
 		ereport(WARNING,
 				(errmsg("node %u has one of the two differing replicas of table %s", node,
 						relation_qualified_name(lfirst_oid(cell))),

@@ -26,7 +26,7 @@
 #include "shard_lock.h"
 
 #include "state/replica/held_rows.h"
-#include "operate/compare/vote.h"
+#include "operate/compare/ties.h"
 #include "placement.h"
 #include "state/replica/regroup.h"
 #include "state/replica/replica_status.h"
@@ -283,7 +283,7 @@ Oid gather_begin_move(const DdlCommand *c)
 	else
 		LockRelationOid(relid, AccessExclusiveLock);
 	sources = tables_with_storage(relid, AccessExclusiveLock);
-	vote_refuse_tied_tables(sources);
+	ties_refuse_tables(sources);
 	ddl_rewrite_announce(sources);
 	if (IsA(c->stmt, SecLabelStmt))
 	{

@@ -18,7 +18,7 @@
 
 #include "ddl/gather.h"
 #include "locks/tables.h"
-#include "operate/compare/vote.h"
+#include "operate/compare/ties.h"
 #include "scale/remote/sizes.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -283,7 +283,7 @@ void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask)(void *arg))
 		(void) subtransaction_keep_if(find_tables, &request);
 		/* Findings name their table, so they would be lost. */
 		if (OidIsValid(request.asked.p.relid))
-			vote_refuse_tied_tables(find_all_inheritors(request.asked.p.relid, NoLock, NULL));
+			ties_refuse_tables(find_all_inheritors(request.asked.p.relid, NoLock, NULL));
 		request.can_queue = request.can_wait && !InSecurityRestrictedOperation() &&
 							shard_queue_is_supported() && !holds_needed_lock(request.asked.tables);
 		if (request.asked.tables != NIL)

@@ -20,8 +20,6 @@
 #include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
-#include "utils/lsyscache.h"
-#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #define ATTEMPTS 30
@@ -131,8 +129,7 @@ static void query_answers(const Ballot *ballot, const char *sql, int32 node)
 								ARGUMENT_INT8(ballot->number), ARGUMENT_INT4(node)));
 }
 
-/* An SQL query for the nodes that hold the range's table, and whether each of them votes. */
-static const char *holders_query(const CompareRange *range)
+const char *vote_holders_query(const CompareRange *range)
 {
 	Oid relid = range_table(range);
 	NdGroupId group = OidIsValid(relid) ? placement_group(relid) : PLACEMENT_DEFAULT;
@@ -166,7 +163,7 @@ static void count_answers(void *arg)
 				 " EXISTS (SELECT FROM majority WHERE is_self),"
 				 " (SELECT node_id FROM majority ORDER BY node_id <> $3, node_id LIMIT 1),"
 				 " (SELECT count(*) = 1 FROM majority) FROM answers",
-				 holders_query(&vote->range)),
+				 vote_holders_query(&vote->range)),
 		vote->source);
 	ballot->all_answered = get_column(0, 1, &value) && DatumGetBool(value);
 	ballot->some_missed = get_column(0, 2, &value) && DatumGetBool(value);
@@ -255,103 +252,4 @@ void vote_hold(Vote *vote)
 		else if (!ballot.some_missed)
 			return;
 	}
-}
-
-/* ---- ties ---- */
-
-typedef struct Ties
-{
-	NdNodeId party;
-	List *relids;
-	MemoryContext context;
-} Ties;
-
-/* An unreadable table makes no tie, because it cannot be copied. */
-#define OPEN_DIFFERENCES                                                                           \
-	" FROM nodedb.differences d WHERE error IS NULL AND NOT EXISTS (SELECT FROM nodedb.repairs r"  \
-	" WHERE (r.schema, r.table_name) = (d.schema, d.table_name) AND r.number >= d.number)"
-
-/* The administrator has then chosen the remaining rows. */
-static bool is_leaving_peer(Datum node)
-{
-	const NodeMember *member;
-	bool is_leaving;
-
-	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	member = replica_status_member(DatumGetUInt32(node));
-	is_leaving = member != NULL && member->leaving && member->node != nodedb_shared->self;
-	LWLockRelease(nodedb_shared->status_lock);
-	return is_leaving;
-}
-
-static bool is_tied(const CompareRange *table, NdNodeId party)
-{
-	Datum node;
-	uint64 count = internal_read(
-		psprintf("SELECT node_id, other_node" OPEN_DIFFERENCES
-				 " AND schema = $1 AND table_name = $2"
-				 " AND $3 IN (0, node_id, other_node)"
-				 " AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
-				 " ARRAY(SELECT node_id FROM (%s) h"
-				 "  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
-				 holders_query(table)),
-		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table),
-				  ARGUMENT_INT4((int32) party)),
-		1);
-
-	for (int column = 1; count > 0 && column <= 2; column++)
-		if (get_column(0, column, &node) && is_leaving_peer(node))
-			return false;
-	return count > 0;
-}
-
-static void find_ties(void *arg)
-{
-	Ties *ties = arg;
-	uint64 count = internal_read("SELECT DISTINCT schema, table_name" OPEN_DIFFERENCES, NULL, 0);
-	CompareRange *tables = palloc0(count * sizeof(CompareRange));
-
-	for (uint64 i = 0; i < count; i++)
-	{
-		strlcpy(tables[i].schema, internal_text(i, 1), NAMEDATALEN);
-		strlcpy(tables[i].table, internal_text(i, 2), NAMEDATALEN);
-	}
-	for (uint64 i = 0; i < count; i++)
-	{
-		Oid relid = range_table(&tables[i]);
-
-		if (OidIsValid(relid) && is_tied(&tables[i], ties->party))
-		{
-			MemoryContext old = MemoryContextSwitchTo(ties->context);
-
-			ties->relids = lappend_oid(ties->relids, relid);
-			MemoryContextSwitchTo(old);
-		}
-	}
-}
-
-List *vote_tied_tables(NdNodeId party)
-{
-	Ties ties = {party, NIL, CurrentMemoryContext};
-
-	if (OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())))
-		session_internal(find_ties, &ties);
-	return ties.relids;
-}
-
-void vote_refuse_tied_tables(const List *relids)
-{
-	ListCell *cell;
-
-	PushActiveSnapshot(GetLatestSnapshot());
-	foreach (cell, vote_tied_tables(0))
-		if (list_member_oid(relids, lfirst_oid(cell)))
-			ereport(ERROR,
-					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("the two replicas of table \"%s\" differ, so rebuild or remove the "
-							"wrong one first",
-							get_rel_name(lfirst_oid(cell))),
-					 errdetail("A copy of the wrong rows would outvote or replace the right ones."),
-					 errhint("See nodedb.status().")));
-	PopActiveSnapshot();
 }

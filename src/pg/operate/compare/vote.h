@@ -46,20 +46,13 @@ typedef struct Vote
 /* Hold a vote, and repeat it a few times if answers are missing. Call outside a transaction. */
 extern void vote_hold(Vote *vote);
 
-/*
- * The OIDs of the tables that are known to differ between their only two replicas. A third replica
- * would be a copy of one, and its vote would settle the difference by chance. Unless `party` is 0, it
- * must be one of the two. This needs a transaction.
- */
-extern List *vote_tied_tables(NdNodeId party);
-/* For a command that would copy these tables from one of their replicas. */
-extern void vote_refuse_tied_tables(const List *relids);
-
 /* ---- inside this folder ---- */
 
 /* Votes share the reader's turns with the steps of a round. This bit tells them apart. */
 #define VOTE_TURN (UINT64CONST(1) << 63)
 
+/* An SQL query for the nodes that hold the range's table, and whether each of them votes. */
+extern const char *vote_holders_query(const CompareRange *range);
 /* vote.c: the applier has inserted or changed a row of nodedb.votes. */
 extern void vote_row_applied(TupleTableSlot *row);
 /* vote_answer.c: the reader reads the range of a vote and commits its answer. */

@@ -12,6 +12,7 @@
 #include "state/member/databases.h"
 #include "state/worker/database_workers.h"
 #include "internal.h"
+#include "operate/compare/ties.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
@@ -184,7 +185,7 @@ static void count_differing_tables(void *arg)
 
 static uint32 count_tied_tables(void)
 {
-	uint32 count = (uint32) list_length(vote_tied_tables(nodedb_shared->self));
+	uint32 count = (uint32) list_length(ties_list_tables(nodedb_shared->self));
 
 	pg_atomic_write_u32(&damage_repair_state()->tied_tables, count);
 	return count;

@@ -19,7 +19,7 @@
 #include "capture/compressed.h"
 #include "capture/writeset_internal.h"
 #include "state/member/damage.h"
-#include "operate/compare/vote.h"
+#include "operate/compare/ties.h"
 #include "placement.h"
 #include "stop_event.h"
 #include "util/rights.h"
@@ -261,7 +261,7 @@ static void serve_open(NdGroupId group, StringInfo request, StringInfo reply)
 		placement_group(RelationGetRelid(rel)) != group || replicas_group_is_remote(group))
 		raise_changed(group);
 	damage_check_access(rel);
-	vote_refuse_tied_tables(list_make1_oid(RelationGetRelid(rel)));
+	ties_refuse_tables(list_make1_oid(RelationGetRelid(rel)));
 	scan.snapshot = RegisterSnapshotOnOwner(GetLatestSnapshot(), TopTransactionResourceOwner);
 	scan.lxid = pg_lxid(MyProc);
 	scan.id = (uint64) nodedb_shared->self << 48 ^ (uint64) GetCurrentTimestamp();
