@@ -523,7 +523,7 @@ static void refuse_removal_of_last_tables(NdNodeId node)
 				 errhint("Repair one of them first. See nodedb.status() on those nodes.")));
 }
 
-/* This is how an administrator gives up the wrong rows, but they may be the right ones. */
+/* Removing a node is a way to discard its wrong rows, but this node may have the right ones. */
 static void warn_about_ties(NdNodeId node)
 {
 	ListCell *cell;

@@ -18,8 +18,9 @@ extern void lock_waiting_begin(LockWait wait);
 /* Likewise, for a wait that no lock represents. As in PostgreSQL, a new blocker begins a new wait. */
 extern void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid);
 /*
- * For a call that polls while another process waits on its behalf. It raises 40P01 if the last such
- * wait was part of a cycle, and then names that process, or none if `pid` is 0.
+ * Tells the deadlock detector that this backend waits for that process, or for none if `pid` is 0.
+ * Call it in each turn of a polling loop. It raises 40P01 if the previous wait was part of a cycle,
+ * and it ignores lock_timeout.
  */
 extern void lock_waiting_through(NdNodeId node, uint32 pid);
 

@@ -281,7 +281,7 @@ void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask)(void *arg))
 	{
 		request = (Request){ask, {.fcinfo = fcinfo}, can_wait_for_builders()};
 		(void) subtransaction_keep_if(find_tables, &request);
-		/* Findings name their table, so they would be lost. */
+		/* nodedb.differences identifies a table by name, so sharding would hide a difference. */
 		if (OidIsValid(request.asked.p.relid))
 			ties_refuse_tables(find_all_inheritors(request.asked.p.relid, NoLock, NULL));
 		request.can_queue = request.can_wait && !InSecurityRestrictedOperation() &&

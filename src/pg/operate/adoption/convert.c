@@ -432,6 +432,7 @@ static void wait_through_worker(pid_t pid)
 	lock_waiting_through(nodedb_shared->self, (uint32) pid);
 }
 
+/* Raise 40P01 if a transaction that has locked the relation waits for this session. */
 static void check_holders(Oid database, Oid relid)
 {
 	LOCKTAG tag;

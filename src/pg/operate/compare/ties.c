@@ -28,7 +28,7 @@ typedef struct Ties
 	" FROM nodedb.differences d WHERE error IS NULL AND NOT EXISTS (SELECT FROM nodedb.repairs r"  \
 	" WHERE (r.schema, r.table_name) = (d.schema, d.table_name) AND r.number >= d.number)"
 
-/* The administrator has then chosen the remaining rows. */
+/* Removing one of the two nodes ends a tie in favor of the other node's rows. */
 static bool is_leaving_peer(Datum node)
 {
 	const NodeMember *member;

@@ -1,5 +1,5 @@
 /*
- * ties.h: tables that are known to differ between their only two replicas. A third replica would be
+ * ties.h: a table is *tied* if its only two replicas are known to differ. A third replica would be
  * a copy of one, and its vote would settle the difference by chance.
  */
 #ifndef NODEDB_COMPARE_TIES_H
@@ -9,9 +9,12 @@
 
 #include "nodes/pg_list.h"
 
-/* Their OIDs. Unless `party` is 0, that node has one of the replicas. This needs a transaction. */
+/*
+ * Returns the OIDs of such tables in this database. Unless `party` is 0, it returns only those with a
+ * replica on that node. Call this in a transaction.
+ */
 extern List *ties_list_tables(NdNodeId party);
-/* For a command that would copy these tables from one of their replicas. */
+/* Raises 55000 if one of these tables is tied. Call this before copying them from a replica. */
 extern void ties_refuse_tables(const List *relids);
 
 #endif

@@ -41,7 +41,7 @@ typedef struct RepairState
 	int repair_pid;					   /* see worker_claim() */
 	pg_atomic_uint32 repair_failed;	   /* the repair worker: a listed table could not be repaired */
 	pg_atomic_uint32 differing_tables; /* housekeeping.c: of nodedb.differing_tables */
-	pg_atomic_uint32 tied_tables; /* likewise: those of ties_list_tables() that this node holds */
+	pg_atomic_uint32 tied_tables;	   /* likewise: this node's tied tables (compare/ties.h) */
 } RepairState;
 
 extern DamageShared *damage_shared;

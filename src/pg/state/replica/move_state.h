@@ -41,7 +41,7 @@ typedef struct MoveProgress
 	uint64 bytes_done;			  /* of heap files, without indexes and TOAST tables */
 	uint64 bytes_total;			  /* an estimate for the tables that have not been begun */
 	char error[MOVE_ERROR_BYTES]; /* why the last step failed; empty if it succeeded */
-	uint32 blocked_pid; /* the mover, if that step has waited for a lock in vain; else 0 */
+	uint32 blocked_pid;			  /* the mover's PID if that step could not get a lock, or else 0 */
 } MoveProgress;
 
 typedef struct MoveGroup
