@@ -30,3 +30,12 @@ def wait_repaired(c, node, *tables):
         poll("the repair of " + table, lambda table=table: c.value(node, """
             SELECT count(repaired_at) FROM nodedb.differing_tables
             WHERE node_id = $1 AND table_name = $2""", node, table) == "1", 120)
+
+
+def rebuild(c, node):
+    """Replace the node's server with a node copy."""
+    timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
+    before = c.value(node, timeline)
+    c.drop_other_database(node)
+    c.execute(node, "SELECT nodedb.rebuild()")
+    poll("the copy", lambda: c.value(node, timeline) != before, 180)

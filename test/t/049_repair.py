@@ -10,7 +10,7 @@ import time
 
 from harness import PACE, equal, fails, long_test, main, poll, same_everywhere, setup, test
 from cluster import BIN, as_postgres
-from damage import a_round, behind_its_back, wait_repaired
+from damage import a_round, behind_its_back, rebuild, wait_repaired
 
 setup(nodes=3, init_options="data_groups => 2",
       conf=["nodedb.compare_rate = 1GB", "wal_level = logical"])
@@ -395,6 +395,25 @@ def without_a_majority_nothing_changes(c):
     c.execute(1, "DROP TABLE split")
 
 
+@test
+def a_difference_that_only_the_right_node_has_reported_is_repaired(c):
+    """The coordinator is wrong, and the third node misses the comparison."""
+    c.execute(1, "CREATE TABLE unseen (id int PRIMARY KEY, n int)")
+    c.execute(1, "INSERT INTO unseen VALUES (1, 1)")
+    c.wait_caught_up()
+    for group in (0, 1, 2):
+        c.lead(group, 1)
+    c.kill(3)
+    behind_its_back(c, 1, "unseen", "UPDATE unseen SET n = 0")
+    c.execute(1, "SELECT nodedb.compare_tables()")
+    poll("the failed repair", lambda: c.execute(
+        1, "SELECT FROM nodedb.differing_tables WHERE table_name = 'unseen'"
+           " AND node_id = 2 AND repair_error IS NOT NULL"), 120)
+    c.start(3)
+    wait_repaired(c, 1, "unseen")
+    equal([c.value(node, "SELECT n FROM unseen") for node in c], ["1"] * 3)
+
+
 @long_test
 def a_damaged_node_sends_no_copy(c):
     c.execute(1, "CREATE TABLE kept (id int PRIMARY KEY, n int); INSERT INTO kept VALUES (1, 1)")
@@ -404,11 +423,7 @@ def a_damaged_node_sends_no_copy(c):
         # A node that leads no group is the first choice as a sender.
         for group in (0, 1, 2):
             c.lead(group, 1)
-        timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
-        before = c.value(2, timeline)
-        c.drop_other_database(2)
-        c.execute(2, "SELECT nodedb.rebuild()")
-        poll("the copy", lambda: c.value(2, timeline) != before, 180)
+        rebuild(c, 2)
         c.wait_ready()
         equal(c.value(2, "SELECT n FROM kept"), "1")
     wait_repaired(c, ODD, "kept")

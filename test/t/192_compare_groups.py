@@ -5,7 +5,7 @@ import contextlib
 import threading
 
 from harness import PACE, Cluster, equal, fails, long_test, main, poll, same_everywhere, setup, test
-from damage import a_round, behind_its_back, wait_repaired
+from damage import a_round, behind_its_back, rebuild, wait_repaired
 from workers import paused
 import replicas
 
@@ -215,12 +215,9 @@ def await_tie(c):
         1, "SELECT repair_error FROM nodedb.differing_tables") or ""), 120)
 
 
-def rebuild(c, node):
-    timeline = "SELECT timeline_id FROM pg_control_checkpoint()"
-    before = c.value(node, timeline)
-    c.drop_other_database(node)
-    c.execute(node, "SELECT nodedb.rebuild()")
-    poll("the copy", lambda: c.value(node, timeline) != before, 180)
+def await_refusal(c, node):
+    poll("the refusal", lambda: c.execute(
+        node, "SELECT FROM nodedb.replicas r WHERE r::text LIKE '%remove the wrong one%'"))
 
 
 @long_test
@@ -232,16 +229,43 @@ def a_third_replica_is_not_loaded_while_the_two_differ(_):
         c.lead(2, 1)  # a new replica is loaded from the leader
         behind_its_back(c, 1, "pair", "UPDATE pair SET v = 1000")
         await_tie(c)
+        c.execute(3, "CREATE SCHEMA other; ALTER TABLE pair RENAME TO moved")
+        c.execute(2, "ALTER TABLE moved SET SCHEMA other; ALTER SCHEMA other RENAME TO another")
+        equal(c.execute(1, "SELECT schema, table_name FROM nodedb.differing_tables"),
+              [("another", "moved")])
+        c.execute(1, "ALTER TABLE another.moved SET SCHEMA public")
+        c.execute(1, "ALTER TABLE moved RENAME TO pair")
         with c.connect(3) as admin:
             admin.send("SELECT nodedb.set_replication_factor(3)")
-            poll("the refusal", lambda: c.execute(
-                3, "SELECT FROM nodedb.replicas r WHERE r::text LIKE '%remove the wrong one%'"))
+            await_refusal(c, 3)
             equal([c.value(node, "SELECT sum(v) FROM pair") for node in (1, 2)], ["100000", "100"])
             rebuild(c, 1)
             admin.result(180)
         c.wait_ready()
         replicas.wait_settled(c)
         equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 3)
+
+
+@long_test
+def a_lost_third_replica_is_not_replaced_while_the_others_differ(_):
+    with Cluster(4, init_options="data_groups => 2, replication_factor => 3", conf=CONF) as c:
+        replicas.wait_settled(c)
+        replicas.place(c, 2, [1, 2, 3])
+        create(c, "pair", 2)
+        for group in 0, 1, 2:
+            c.lead(group, 1)
+        c.kill(3)
+        behind_its_back(c, 1, "pair", "UPDATE pair SET v = 1000")
+        await_tie(c)
+        with c.connect(4) as admin:
+            admin.send("SELECT nodedb.move_replica(2, 3, 4)")
+            await_refusal(c, 4)
+            c.start(3)
+            wait_repaired(c, 1, "pair")
+            admin.result(180)
+        c.wait_ready()
+        replicas.wait_settled(c)
+        equal([c.value(node, "SELECT sum(v) FROM pair") for node in c], ["100"] * 4)
 
 
 @long_test

@@ -55,6 +55,7 @@
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "locks/waiting.h"
+#include "operate/compare/renamed.h"
 #include "placement.h"
 #include "state/replica/replicas.h"
 #include "session/commit_chunks.h"
@@ -234,6 +235,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	CallWithOids with = {call, c};
 	StringInfoData record;
 	Oid			moved;
+	List	   *differing;
 
 	event_triggers_check_nested(c);
 	if (text == NULL)
@@ -258,6 +260,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (own_snapshot)
 		event_triggers_push_new_snapshot();
 	find_results(c);
+	differing = renamed_note_tables(c->stmt);
 	if (IsA(c->stmt, SecLabelStmt))
 		ddl_placement_lock((SecLabelStmt *) c->stmt);
 	if (ddl_is_extension(c->stmt))
@@ -318,6 +321,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	ddl_matview_rows(c);
 	if (outermost)
 		writeset_command_finished();
+	renamed_move_differences(differing);
 	if (own_snapshot)
 		PopActiveSnapshot();
 }

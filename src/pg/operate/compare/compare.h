@@ -150,7 +150,9 @@ extern Relation reader_claim_turn(uint64 turn, const CompareRange *range);
 /* A copy of the key in a column, for a CompareRange. Sets *has to false if it is null. */
 extern Datum reader_copy_bound(TupleTableSlot *slot, int column, bool *has);
 
-/* findings.c: whether the error indicates damaged data. Other errors imply nothing about rows. */
+/* findings.c: false if nodedb.differences has no page, which spares a healthy cluster a query. */
+extern bool findings_may_exist(void);
+/* Whether the error indicates damaged data. Other errors imply nothing about rows. */
 extern bool findings_is_damage(const ErrorData *edata);
 /* Both functions commit a transaction and then switch back to `context`. */
 extern void findings_difference(const CompareFinding *found, uint64 other_rows,

@@ -8,9 +8,13 @@
 #include "shmem.h"
 #include "internal.h"
 
+#include "access/table.h"
 #include "catalog/pg_type.h"
+#include "storage/smgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/rel.h"
 
 #define WRITE_TRIES 10
 #define WRITE_AGAIN_MS 100
@@ -39,6 +43,20 @@ void findings_write(const char *sql, const Argument *arguments, MemoryContext co
 }
 
 /* ---- differences ---- */
+
+bool findings_may_exist(void)
+{
+	Oid schema = nodedb_schema_oid();
+	Relation differences;
+	bool has_pages;
+
+	if (!OidIsValid(get_relname_relid("repairs", schema)))
+		return false;
+	differences = table_open(get_relname_relid("differences", schema), AccessShareLock);
+	has_pages = smgrnblocks(RelationGetSmgr(differences), MAIN_FORKNUM) > 0;
+	table_close(differences, AccessShareLock);
+	return has_pages;
+}
 
 bool findings_is_damage(const ErrorData *edata)
 {

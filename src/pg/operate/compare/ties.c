@@ -1,5 +1,5 @@
 /*
- * ties.c: finds the tables whose only two replicas are known to differ (ties.h).
+ * ties.c: finds the tables whose replicas differ, with no majority for either (ties.h).
  *
  * Invariant: a tie ends when a vote has agreed, or when one of the two nodes is leaving or has no
  * ready replica, so a rebuild or a removal can always finish.
@@ -25,8 +25,8 @@ typedef struct Ties
 
 /* An unreadable table makes no tie, because it cannot be copied. */
 #define OPEN_DIFFERENCES                                                                           \
-	" FROM nodedb.differences d WHERE error IS NULL AND NOT EXISTS (SELECT FROM nodedb.repairs r"  \
-	" WHERE (r.schema, r.table_name) = (d.schema, d.table_name) AND r.number >= d.number)"
+	" FROM nodedb.differences d WHERE error IS NULL AND number IN (SELECT "                        \
+	"d.number" UNREPAIRED_RANGES ")"
 
 /* Removing one of the two nodes ends a tie in favor of the other node's rows. */
 static bool is_leaving_peer(Datum node)
@@ -41,19 +41,23 @@ static bool is_leaving_peer(Datum node)
 	return is_leaving;
 }
 
+/* A third replica that has just returned has not voted yet, so the last vote's failure counts too. */
 static bool is_tied(const CompareRange *table, NdNodeId party)
 {
 	bool isnull;
 	uint64 count = internal_read(
-		psprintf("SELECT node_id, other_node" OPEN_DIFFERENCES
-				 " AND schema = $1 AND table_name = $2"
-				 " AND $3 IN (0, node_id, other_node)"
-				 " AND ARRAY[least(node_id, other_node), greatest(node_id, other_node)] ="
-				 " ARRAY(SELECT node_id FROM (%s) h"
-				 "  WHERE votes AND NOT nodedb.show_witness(node_id) ORDER BY 1)",
+		psprintf("WITH h AS (SELECT node_id, connected OR is_self AS can_vote FROM (%s) h"
+				 "  WHERE votes AND NOT nodedb.show_witness(node_id))"
+				 " SELECT node_id, other_node" OPEN_DIFFERENCES
+				 " AND schema = $1 AND table_name = $2 AND $3 IN (0, node_id, other_node)"
+				 " AND ARRAY[node_id, other_node] <@ ARRAY(SELECT node_id FROM h)"
+				 " AND (NOT EXISTS (SELECT FROM h"
+				 "  WHERE can_vote AND node_id NOT IN (d.node_id, d.other_node))"
+				 " OR EXISTS (SELECT FROM nodedb.repairs WHERE schema = $1 AND table_name = $2"
+				 "  AND error = $4))",
 				 vote_holders_query(table)),
 		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table),
-				  ARGUMENT_INT4((int32) party)),
+				  ARGUMENT_INT4((int32) party), ARGUMENT_TEXT(VOTE_NO_MAJORITY_ERROR)),
 		1);
 
 	for (int column = 1; count > 0 && column <= 2; column++)
@@ -91,7 +95,7 @@ List *ties_list_tables(NdNodeId party)
 {
 	Ties ties = {party, NIL, CurrentMemoryContext};
 
-	if (OidIsValid(get_relname_relid("repairs", nodedb_schema_oid())))
+	if (findings_may_exist())
 		session_internal(find_ties, &ties);
 	return ties.relids;
 }
@@ -111,4 +115,27 @@ void ties_refuse_tables(const List *relids)
 					 errdetail("A copy of the wrong rows would outvote or replace the right ones."),
 					 errhint("See nodedb.status().")));
 	PopActiveSnapshot();
+}
+
+static void refuse_suspect(void *arg)
+{
+	Oid relid = *(Oid *) arg;
+
+	if (internal_run("SELECT" UNREPAIRED_RANGES " AND r.error IS NULL"
+					 " AND (node_id, schema, table_name) = ($1, $2, $3)",
+					 ARGUMENTS(ARGUMENT_INT4((int32) nodedb_shared->self),
+							   ARGUMENT_TEXT(get_namespace_name(get_rel_namespace(relid))),
+							   ARGUMENT_TEXT(get_rel_name(relid)))) > 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("table \"%s\" may be damaged on node %u", get_rel_name(relid),
+							   nodedb_shared->self),
+						errdetail("The replicas have yet to vote on a difference."),
+						errhint("See nodedb.differing_tables.")));
+}
+
+void ties_refuse_source(Oid relid)
+{
+	ties_refuse_tables(list_make1_oid(relid));
+	if (findings_may_exist())
+		session_internal(refuse_suspect, &relid);
 }

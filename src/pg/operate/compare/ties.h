@@ -1,6 +1,6 @@
 /*
- * ties.h: a table is *tied* if its only two replicas are known to differ. A third replica would be
- * a copy of one, and its vote would settle the difference by chance.
+ * ties.h: a table is *tied* if two of its replicas are known to differ, and no other can decide.
+ * A new replica would be a copy of one, and its vote would settle the difference by chance.
  */
 #ifndef NODEDB_COMPARE_TIES_H
 #define NODEDB_COMPARE_TIES_H
@@ -16,5 +16,7 @@
 extern List *ties_list_tables(NdNodeId party);
 /* Raises 55000 if one of these tables is tied. Call this before copying them from a replica. */
 extern void ties_refuse_tables(const List *relids);
+/* The same for this node's rows of one table, which it also refuses while it is suspected. */
+extern void ties_refuse_source(Oid relid);
 
 #endif

@@ -187,12 +187,33 @@ static void query_answer_of(const Ballot *ballot, int32 node)
 		elog(ERROR, "nodedb: the answer of node %d to a vote has vanished", node);
 }
 
+/*
+ * A difference is attributed to the node that has reported it, unless a majority has. If that node
+ * proves right, the one that it was compared with must hold a vote too.
+ */
+static void suspect_other_node(const Ballot *ballot)
+{
+	query_answers(
+		ballot,
+		"INSERT INTO nodedb.differences SELECT f.other_node, f.number, round, f.schema,"
+		" f.table_name, f.after, f.up_to, f.node_id, other_rows, rows, 0, NULL, pg_catalog.now()"
+		" FROM nodedb.differences f JOIN nodedb.votes v USING (schema, table_name)"
+		" WHERE v.asked_by = $1 AND f.node_id = $1 AND f.error IS NULL"
+		" AND f.number IN (SELECT d.number" UNREPAIRED_RANGES " AND node_id = $1)"
+		" AND (SELECT digest FROM nodedb.vote_answers a WHERE node_id = $1 AND " OF_THIS_VOTE ")"
+		" IS DISTINCT FROM (SELECT digest FROM nodedb.vote_answers a"
+		"  WHERE node_id = f.other_node AND " OF_THIS_VOTE ") ON CONFLICT DO NOTHING",
+		0);
+}
+
 static void fetch_details(void *arg)
 {
 	Ballot *ballot = arg;
 	Vote *vote = ballot->vote;
 	char *error;
 
+	if (vote->result == VOTE_AGREES && vote->suspects_others)
+		suspect_other_node(ballot);
 	query_answer_of(ballot, (int32) nodedb_shared->self);
 	vote->own_digests = keep_column(ballot, 1);
 	error = internal_text(0, 3);

@@ -18,6 +18,9 @@
  */
 #define VOTE_LIST_FORMAT 1
 
+/* What a repair records in nodedb.repairs after VOTE_NO_MAJORITY. */
+#define VOTE_NO_MAJORITY_ERROR "no majority of the voters has the same rows"
+
 typedef enum VoteResult
 {
 	VOTE_AGREES,	  /* this node is part of a majority */
@@ -30,7 +33,8 @@ typedef struct Vote
 {
 	/* Input. Without a source, the nodes stop after about 256 kB of rows with a primary key. */
 	CompareRange range;
-	int32 source; /* the node that should send its rows, or 0 */
+	int32 source;		  /* the node that should send its rows, or 0 */
+	bool suspects_others; /* this node has not lost a vote on the table */
 
 	/* Output, in the caller's memory context. */
 	VoteResult result;
@@ -42,6 +46,11 @@ typedef struct Vote
 	bytea *own_digests;	 /* with a source; NULL if this node could not scan the range */
 	bytea *source_rows;	 /* NULL unless the source is part of the majority */
 } Vote;
+
+/* The part of a query that lists the ranges which the node that is suspected has yet to settle. */
+#define UNREPAIRED_RANGES                                                                          \
+	" FROM nodedb.differing_ranges d LEFT JOIN nodedb.repairs r USING (node_id, schema,"           \
+	" table_name) WHERE d.number > coalesce(r.number, 0)"
 
 /* Hold a vote, and repeat it a few times if answers are missing. Call outside a transaction. */
 extern void vote_hold(Vote *vote);

@@ -28,9 +28,7 @@
 /* The applier announces a difference before it commits the row, so look again for this long. */
 #define COMMIT_DELAY_MS 3000
 
-#define UNREPAIRED_RANGES                                                                          \
-	" FROM nodedb.differing_ranges d LEFT JOIN nodedb.repairs r USING (node_id, schema,"           \
-	" table_name) WHERE node_id = $1 AND d.number > coalesce(r.number, 0)"
+#define OWN_RANGES UNREPAIRED_RANGES " AND node_id = $1"
 
 typedef struct SuspectList
 {
@@ -132,7 +130,7 @@ static void query_suspects(void *arg)
 	MemoryContext old;
 	ListCell *cell;
 
-	query_for_this_node("SELECT schema, table_name, after, up_to, max(d.number)" UNREPAIRED_RANGES
+	query_for_this_node("SELECT schema, table_name, after, up_to, max(d.number)" OWN_RANGES
 						" GROUP BY 1, 2, 3, 4 ORDER BY 1, 2, 5");
 	old = MemoryContextSwitchTo(list->context);
 	for (uint64 i = 0; i < SPI_processed; i++)
@@ -178,7 +176,7 @@ static void count_differing_tables(void *arg)
 {
 	bool *can_repair = arg;
 
-	query_for_this_node(*can_repair ? "SELECT DISTINCT schema, table_name" UNREPAIRED_RANGES
+	query_for_this_node(*can_repair ? "SELECT DISTINCT schema, table_name" OWN_RANGES
 									: "SELECT FROM nodedb.differing_tables WHERE node_id = $1");
 	pg_atomic_write_u32(&damage_repair_state()->differing_tables, (uint32) SPI_processed);
 }

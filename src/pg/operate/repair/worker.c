@@ -150,9 +150,10 @@ static void return_to_service(LocalWork *work)
 /* Returns false if the vote decided nothing. Takes the table out of service if it differs. */
 static bool hold_vote(Repair *repair, Vote *vote)
 {
+	vote->suspects_others = !damage_is_listed(repair->relid);
 	vote_hold(vote);
 	if (vote->result == VOTE_NO_MAJORITY)
-		return fail(repair, "no majority of the voters has the same rows");
+		return fail(repair, VOTE_NO_MAJORITY_ERROR);
 	if (vote->result == VOTE_MISSED)
 	{
 		/* The bounds may not fit the primary key any more, so do without them next time. */

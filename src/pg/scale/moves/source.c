@@ -261,7 +261,7 @@ static void serve_open(NdGroupId group, StringInfo request, StringInfo reply)
 		placement_group(RelationGetRelid(rel)) != group || replicas_group_is_remote(group))
 		raise_changed(group);
 	damage_check_access(rel);
-	ties_refuse_tables(list_make1_oid(RelationGetRelid(rel)));
+	ties_refuse_source(RelationGetRelid(rel));
 	scan.snapshot = RegisterSnapshotOnOwner(GetLatestSnapshot(), TopTransactionResourceOwner);
 	scan.lxid = pg_lxid(MyProc);
 	scan.id = (uint64) nodedb_shared->self << 48 ^ (uint64) GetCurrentTimestamp();
