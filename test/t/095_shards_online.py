@@ -23,7 +23,7 @@ def nothing_is_left(c):
 	poll("no rows are left", lambda: local(c, 1, "SELECT count(*) FROM nodedb.shard_builds") == "0", SECONDS)
 	for i in c.running():
 		poll("no builder is left on node %d" % i, lambda: local(c, i, "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'nodedb shard builder'") == "0", SECONDS)
-		poll("no table is left on node %d" % i, lambda: local(c, i, "SELECT count(*) FROM pg_class WHERE starts_with(relname, 'shard_build_')") == "0", SECONDS)
+		poll("no table is left on node %d" % i, lambda: local(c, i, "SELECT count(*) FROM pg_class WHERE relnamespace = 'nodedb'::regnamespace AND starts_with(relname, 'shard_build_')") == "0", SECONDS)
 
 
 def lost_files(c, i):
@@ -565,7 +565,7 @@ def work_of_a_session_whose_server_dies_is_finished(c):
 			session.start("SELECT nodedb.change_shard_count('main', 2)")
 			stopped(c, 1, event, session.pid)
 			if event == "shards-taken":
-				equal(local(c, 1, "SELECT count(*) FROM pg_class WHERE starts_with(relname, 'shard_build_') AND relkind = 'r'"), "2")
+				equal(local(c, 1, "SELECT count(*) FROM pg_class WHERE relnamespace = 'nodedb'::regnamespace AND starts_with(relname, 'shard_build_') AND relkind = 'r'"), "2")
 			c.kill(1)
 			session.end()
 		c.start(1)
