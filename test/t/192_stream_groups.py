@@ -342,6 +342,12 @@ def with_a_factor_consumers_follow_the_nodes_that_keep_all_data(_):
         poll("all groups on node 1", lambda: all(
             1 in replicas.holders(c, group) and len(replicas.holders(c, group)) == 3
             for group in (2, 3)))
+        with c.connect(3) as session:  # this node needs no free slot
+            session.execute("SELECT pg_create_physical_replication_slot('full' || i, false, true)"
+                            " FROM generate_series(1,"
+                            " current_setting('max_replication_slots')::int) i")
+            c.execute(3, "CALL nodedb.create_slot('elsewhere', 'test_decoding')")
+            c.execute(3, "SELECT nodedb.drop_slot('elsewhere')")
         with plain(c, 4) as subscriber:
             publish(c, "moved", subscriber)
             consumer = JsonConsumer(c, "moved")

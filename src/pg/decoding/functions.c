@@ -7,6 +7,7 @@
 #include "internal.h"
 #include "plugin.h"
 #include "state/member/databases.h"
+#include "state/replica/whole_node.h"
 #include "util/position.h"
 
 #include "access/htup_details.h"
@@ -74,7 +75,7 @@ static void check_slot_request(const char *name)
 						errmsg("logical decoding requires wal_level >= logical"),
 						errhint("Set wal_level to \"logical\" on every node, and restart the "
 								"nodes one at a time.")));
-	if (here == NULL && !has_free_slot())
+	if (here == NULL && whole_node_may_create_slot() && !has_free_slot())
 		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
 						errmsg("all replication slots are in use"),
 						errhint("Free one or increase max_replication_slots.")));
