@@ -614,6 +614,15 @@ def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
                     "WHERE attrelid NOT IN (SELECT oid FROM pg_class WHERE relname > '')"):
         equal(c.execute(2, "SELECT FROM pg_attribute " + orphans), [], orphans)
     equal(c.value(2, "SELECT EXISTS (SELECT FROM pg_class WHERE relname = 'sessions')"), "f")
+    for query in ("pg_attribute WHERE attnum > 0"
+                  " AND attrelid = (SELECT oid FROM pg_class WHERE relname = 'votes')",
+                  "(VALUES ('votes')) v (n) LEFT JOIN pg_class ON relname = n",
+                  "pg_class c FULL JOIN pg_index ON c.oid = indexrelid WHERE relname = 'votes'",
+                  "pg_type WHERE typname IN ('votes', 'sessions')",
+                  "pg_constraint WHERE conname IN ('votes_pkey', 'votes_n_key')"):
+        equal(c.value(2, "SELECT count(*) FROM " + query), "1", query)
+    equal(c.execute(2, "SELECT FROM pg_type LEFT JOIN pg_class c ON relname = typname"
+                       " WHERE typrelid <> 0 AND c.oid IS NULL"), [])
     many = " OR ".join(f"relname = 'absent{i}'" for i in range(10000))
     equal(c.execute(2, "SELECT FROM pg_class WHERE " + many), [])
     plan = c.execute(2, "EXPLAIN SELECT relname FROM pg_class WHERE relname LIKE 'abc%'")

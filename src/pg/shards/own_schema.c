@@ -13,7 +13,9 @@
 
 #include "access/transam.h"
 #include "catalog/namespace.h"
+#include "catalog/objectaddress.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_constraint.h"
 #include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
@@ -142,8 +144,10 @@ typedef struct NameSearch
 {
 	List *queries; /* the enclosing ones, innermost first */
 	bool is_in_condition;
-	List *named;	/* an Origin for each tested pg_class.relname */
-	bool needs_all; /* it tests a schema, or may look for rows that have no relation */
+	List *named;   /* an Origin for each tested pg_class.relname */
+	List *equated; /* the same for each name that must equal a given value, in any catalog */
+	bool tests_schema;
+	bool may_seek_orphans; /* rows of other catalogs that have no relation */
 } NameSearch;
 
 static List *find_origins(Node *value, List *queries);
@@ -192,45 +196,78 @@ static List *find_origins(Node *value, List *queries)
 	return list_make1(origin);
 }
 
-/* `column` is 0 for any column. */
-static bool comes_from(Node *value, const NameSearch *search, Oid table, AttrNumber column)
+static bool has_schema(const Origin *origin)
 {
-	ListCell *cell;
-
-	foreach (cell, find_origins(value, search->queries))
-		if (((Origin *) lfirst(cell))->table == table &&
-			(column == 0 || ((Origin *) lfirst(cell))->column == column))
-			return true;
-	return false;
+	return origin->table == RelationRelationId || origin->table == TypeRelationId ||
+		   origin->table == ConstraintRelationId;
 }
 
 static bool is_schema(Node *value, const NameSearch *search)
 {
-	return comes_from(value, search, NamespaceRelationId, 0) ||
-		   comes_from(value, search, RelationRelationId, Anum_pg_class_relnamespace);
+	ListCell *cell;
+
+	foreach (cell, find_origins(value, search->queries))
+	{
+		const Origin *origin = lfirst(cell);
+
+		if (origin->table == NamespaceRelationId ||
+			(has_schema(origin) && origin->column == get_object_attnum_namespace(origin->table)))
+			return true;
+	}
+	return false;
 }
 
-static bool is_named(const Origin *origin, const NameSearch *search)
+static bool is_name(const Origin *origin)
+{
+	return has_schema(origin) && origin->column == get_object_attnum_name(origin->table);
+}
+
+static List *add_table(List *origins, Origin *origin)
 {
 	ListCell *cell;
 
-	foreach (cell, search->named)
+	foreach (cell, origins)
 		if (((Origin *) lfirst(cell))->query == origin->query &&
 			((Origin *) lfirst(cell))->table_number == origin->table_number)
-			return true;
-	return false;
+			return origins;
+	return lappend(origins, origin);
 }
 
 static void note_tested_column(Node *value, NameSearch *search)
 {
 	ListCell *cell;
 
-	search->needs_all |= is_schema(value, search);
+	search->tests_schema |= is_schema(value, search);
 	foreach (cell, find_origins(value, search->queries))
-		if (((Origin *) lfirst(cell))->table == RelationRelationId &&
-			((Origin *) lfirst(cell))->column == Anum_pg_class_relname &&
-			!is_named(lfirst(cell), search))
-			search->named = lappend(search->named, lfirst(cell));
+		if (((Origin *) lfirst(cell))->table == RelationRelationId && is_name(lfirst(cell)))
+			search->named = add_table(search->named, lfirst(cell));
+}
+
+/* Returns the two operands of `=` or IN, or NIL. */
+static List *operands_of_equality(const Node *node)
+{
+	const ScalarArrayOpExpr *list = (const ScalarArrayOpExpr *) node;
+
+	if (IsA(node, OpExpr) && get_oprrest(((const OpExpr *) node)->opno) == F_EQSEL)
+		return ((const OpExpr *) node)->args;
+	if (IsA(node, ScalarArrayOpExpr) && list->useOr && get_oprrest(list->opno) == F_EQSEL)
+		return list->args;
+	return NIL;
+}
+
+/* The other rows fail such a condition anyway, so a filter makes no further orphans. */
+static void note_equated_names(Node *condition, NameSearch *search)
+{
+	List *operands = condition != NULL ? operands_of_equality(condition) : NIL;
+	ListCell *cell;
+
+	foreach (cell, is_andclause(condition) ? ((BoolExpr *) condition)->args : NIL)
+		note_equated_names(lfirst(cell), search);
+	for (int side = 0; list_length(operands) == 2 && side < 2; side++)
+		if (find_origins(list_nth(operands, 1 - side), search->queries) == NIL)
+			foreach (cell, find_origins(list_nth(operands, side), search->queries))
+				if (is_name(lfirst(cell)))
+					search->equated = add_table(search->equated, lfirst(cell));
 }
 
 /* Such a condition selects no schema. */
@@ -266,7 +303,11 @@ static bool examine_conditions(Node *node, NameSearch *search)
 
 	if (node == NULL || (was_in_condition && joins_schemas(node, search)))
 		return false;
-	search->needs_all |= IsA(node, Var) && links_relations((Var *) node, search);
+	search->may_seek_orphans |= IsA(node, Var) && links_relations((Var *) node, search);
+	if (IsA(node, FromExpr))
+		note_equated_names(((FromExpr *) node)->quals, search);
+	if (IsA(node, JoinExpr))
+		note_equated_names(((JoinExpr *) node)->quals, search);
 	if (IsA(node, RangeTblEntry))
 	{
 		const RangeTblEntry *table = (RangeTblEntry *) node;
@@ -294,9 +335,10 @@ static bool examine_conditions(Node *node, NameSearch *search)
 	return false;
 }
 
-static Node *make_filter(int table_number)
+static Node *make_filter(const Origin *origin)
 {
-	Var *schema = makeVar(table_number, Anum_pg_class_relnamespace, OIDOID, -1, InvalidOid, 0);
+	Var *schema = makeVar(origin->table_number, get_object_attnum_namespace(origin->table), OIDOID,
+						  -1, InvalidOid, 0);
 	Const *own = makeConst(OIDOID, -1, InvalidOid, sizeof(Oid),
 						   ObjectIdGetDatum(nodedb_schema_oid()), false, true);
 
@@ -305,35 +347,44 @@ static Node *make_filter(int table_number)
 }
 
 /*
- * Puts the filter right above the table in a join tree, unless an outer join would then show orphans.
- * A security condition would keep LIKE from using the index.
+ * Puts the filter right above the table in a join tree. On the nullable side of an outer join, it
+ * could make orphans. A security condition would keep LIKE from using the index.
  */
-static Node *filter_table(Node *tree, int table_number)
+static Node *filter_table(Node *tree, const Origin *origin, bool even_if_nullable)
 {
 	JoinExpr *join = (JoinExpr *) tree;
 	ListCell *cell;
 
-	if (IsA(tree, RangeTblRef) && ((RangeTblRef *) tree)->rtindex == table_number)
-		return (Node *) makeFromExpr(list_make1(tree), make_filter(table_number));
-	if (IsA(tree, JoinExpr) && (join->jointype == JOIN_INNER || join->jointype == JOIN_LEFT))
-		join->larg = filter_table(join->larg, table_number);
-	if (IsA(tree, JoinExpr) && (join->jointype == JOIN_INNER || join->jointype == JOIN_RIGHT))
-		join->rarg = filter_table(join->rarg, table_number);
+	if (IsA(tree, RangeTblRef) && ((RangeTblRef *) tree)->rtindex == origin->table_number)
+		return (Node *) makeFromExpr(list_make1(tree), make_filter(origin));
+	if (IsA(tree, JoinExpr))
+	{
+		bool enters_both = even_if_nullable || join->jointype == JOIN_INNER;
+
+		if (enters_both || join->jointype == JOIN_LEFT)
+			join->larg = filter_table(join->larg, origin, even_if_nullable);
+		if (enters_both || join->jointype == JOIN_RIGHT)
+			join->rarg = filter_table(join->rarg, origin, even_if_nullable);
+	}
 	foreach (cell, IsA(tree, FromExpr) ? ((FromExpr *) tree)->fromlist : NIL)
-		lfirst(cell) = filter_table(lfirst(cell), table_number);
+		lfirst(cell) = filter_table(lfirst(cell), origin, even_if_nullable);
 	return tree;
 }
 
 void own_schema_hide_from_search(Query *query)
 {
 	NameSearch search = {0};
+	List *origins;
 	ListCell *cell;
 
 	(void) examine_conditions((Node *) query, &search);
-	if (search.named != NIL && !search.needs_all && may_hide(query, false))
-		foreach (cell, search.named)
-			(void) filter_table((Node *) ((Origin *) lfirst(cell))->query->jointree,
-								((Origin *) lfirst(cell))->table_number);
+	origins = list_copy(search.equated);
+	foreach (cell, search.may_seek_orphans ? NIL : search.named)
+		origins = add_table(origins, lfirst(cell));
+	if (origins != NIL && !search.tests_schema && may_hide(query, false))
+		foreach (cell, origins)
+			(void) filter_table((Node *) ((Origin *) lfirst(cell))->query->jointree, lfirst(cell),
+								foreach_current_index(cell) < list_length(search.equated));
 }
 
 void own_schema_hide(Query *query)

@@ -54,6 +54,7 @@ typedef struct CatalogReads
 {
 	bool relations;
 	bool schemas;
+	bool types;
 } CatalogReads;
 
 static bool adapt_tables(Node *node, CatalogReads *reads)
@@ -81,6 +82,8 @@ static bool adapt_tables(Node *node, CatalogReads *reads)
 			reads->relations = true;
 		else if (table->relid == NamespaceRelationId)
 			reads->schemas = true;
+		else if (table->relid == TypeRelationId)
+			reads->types = true;
 		else if (table->relkind == RELKIND_PARTITIONED_TABLE && !table->inh && !is_insert_target)
 			table->inh = shard_tree_is_sharded(table->relid);
 		else if (table->relkind == RELKIND_RELATION && table->securityQuals != NIL)
@@ -100,11 +103,10 @@ PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 	(void) adapt_tables((Node *) query, &reads);
 	if (reads.schemas)
 		own_schema_hide(query);
-	if (reads.relations)
-	{
+	if (reads.relations || reads.types)
 		own_schema_hide_from_search(query);
+	if (reads.relations)
 		listing_hide_shards(query);
-	}
 	return planner_next(query, call);
 }
 
