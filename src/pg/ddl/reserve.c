@@ -474,18 +474,17 @@ static void queue_and_reserve(DdlCommand *c)
  */
 static bool lock_patiently(Acquisition *acquisition, void (*lock)(void *arg), void *arg)
 {
-	int timeout_ms = LockTimeout;
+	LockAttempts attempts = lock_attempts_begin();
 	volatile bool locked = false;
 
-	if (timeout_ms == 0 || timeout_ms > acquisition->patience_ms)
-		LockTimeout = acquisition->patience_ms;
+	lock_attempts_limit(&attempts, acquisition->patience_ms);
 	PG_TRY();
 	{
 		locked = subtransaction_try(lock, subtransaction_is_lock_failure, arg);
 	}
 	PG_FINALLY();
 	{
-		LockTimeout = timeout_ms;
+		lock_attempts_restore(&attempts);
 	}
 	PG_END_TRY();
 	if (!locked && acquisition->patience_ms <= INT_MAX / 2)
