@@ -43,6 +43,34 @@ def a_statement_that_sets_its_tenant_reads_all_shards(c):
 
 
 @test
+def a_correlated_subquery_on_one_shard_runs_for_each_row(c):
+    counted = "(SELECT count(*) FROM (SELECT FROM {0} WHERE t = 1 AND id < (SELECT g) OFFSET 0) s)"
+    united = ("array(SELECT id FROM {0} WHERE t = 1 AND id = (SELECT g + 1) UNION ALL"
+              " SELECT id FROM {0} WHERE t = 2 AND id = (SELECT (SELECT g) + 2) ORDER BY 1)")
+    with c.connect(1) as session:
+        session.execute("CREATE TEMP TABLE o AS SELECT g, '' r FROM generate_series(0, 30, 6) g")
+        for value in counted, united:
+            for statement in (f"SELECT {value} FROM o ORDER BY g",
+                              f"UPDATE o SET r = {value} RETURNING r"):
+                expected = session.execute(statement.format("whole"))
+                equal(len(set(expected)), 6)
+                equal(sorted(session.execute(statement.format("sharded"))), sorted(expected))
+
+
+@test
+def a_key_lookup_evaluates_no_cast_that_the_statement_avoids(c):
+    with c.connect(1) as session:
+        session.execute("""CREATE UNIQUE INDEX by_id ON sharded (id);
+            SET plan_cache_mode = force_generic_plan;
+            PREPARE guarded (text) AS SELECT t FROM sharded WHERE $1 ~ '^[0-9]+$' AND id = $1::int;
+            PREPARE bare (text) AS SELECT t FROM sharded WHERE id = $1::int""")
+        equal([session.execute("EXECUTE guarded('%s')" % id) for id in ("7", "x", "8")],
+              [[("1",)], [], [("2",)]])
+        fails("22P02", session.execute, "EXECUTE bare('x')")
+        session.execute("DROP INDEX by_id")
+
+
+@test
 def a_cursor_refuses_a_later_tenant(c):
     with c.connect(1) as session:
         for value in SETTING, "tenant()":

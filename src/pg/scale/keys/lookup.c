@@ -24,6 +24,7 @@
 #include "state/member/witness.h"
 #include "state/replica/replicas.h"
 #include "util/process_mode.h"
+#include "util/subtransaction.h"
 #include "util/user_code.h"
 
 #include "access/genam.h"
@@ -197,10 +198,42 @@ static Datum convert_integer(const Const *value, Oid to)
 	return to == INT4OID ? Int32GetDatum((int32) number) : Int16GetDatum((int16) number);
 }
 
+typedef struct Evaluation
+{
+	Node *value; /* an expression, and then its result */
+	ParamListInfo params;
+	MemoryContext memory;
+} Evaluation;
+
+static void evaluate_value(void *arg)
+{
+	Evaluation *evaluation = arg;
+	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = evaluation->params};
+	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
+
+	MemoryContextSwitchTo(evaluation->memory);
+	evaluation->value = estimate_expression_value(&root, evaluation->value);
+}
+
+static bool is_bad_value(void *arg, const ErrorData *error)
+{
+	return ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_DATA_EXCEPTION;
+}
+
+/* The statement may never need the value, as in `$1 ~ '^[0-9]+$' AND id = $1::int`. */
+static const Const *try_to_evaluate(Node *value, ParamListInfo params)
+{
+	Evaluation evaluation = {value, params, CurrentMemoryContext};
+
+	if (IsA(strip_relabeling(value), Param) || IsA(value, Const))
+		evaluate_value(&evaluation);
+	else if (!IsInParallelMode())
+		(void) subtransaction_try(evaluate_value, is_bad_value, &evaluation);
+	return IsA(evaluation.value, Const) ? (Const *) evaluation.value : NULL;
+}
+
 static KeySearch *evaluate_choice(const RowExpr *choice, ParamListInfo params)
 {
-	PlannerGlobal global = {.type = T_PlannerGlobal, .boundParams = params};
-	PlannerInfo root = {.type = T_PlannerInfo, .glob = &global};
 	GlobalKey *key = global_keys_find(choice->row_typeid);
 	Datum values[INDEX_MAX_KEYS];
 	bool nulls[INDEX_MAX_KEYS] = {0};
@@ -209,9 +242,9 @@ static KeySearch *evaluate_choice(const RowExpr *choice, ParamListInfo params)
 		return NULL;
 	for (int i = 0; i < list_length(choice->args); i++)
 	{
-		const Const *value = (Const *) estimate_expression_value(&root, list_nth(choice->args, i));
+		const Const *value = try_to_evaluate(list_nth(choice->args, i), params);
 
-		if (!IsA(value, Const) || value->constisnull)
+		if (value == NULL || value->constisnull)
 			return NULL;
 		values[i] = convert_integer(value, getBaseType(TupleDescAttr(key->columns, i)->atttypid));
 	}

@@ -15,6 +15,7 @@
 #include "costs.h"
 #include "filter.h"
 #include "fragment.h"
+#include "init_plans.h"
 #include "large_parameters.h"
 #include "portable.h"
 #include "references.h"
@@ -175,8 +176,12 @@ static bool may_have_fragments(const Query *query)
 
 static PlannedStmt *run_planner(Query *query, PlannerCall *call, bool all_scans)
 {
+	PlannedStmt *plan;
+
 	remote_planner_allows_all_scans = all_scans;
-	return planner_next(query, call);
+	plan = planner_next(query, call);
+	init_plans_restore_params(plan);
+	return plan;
 }
 
 static SplitResult find_fragments(PlannedStmt *plan, const PlannerCall *call)

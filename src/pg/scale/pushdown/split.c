@@ -293,32 +293,11 @@ static void split_children(Splitter *splitter, Plan *plan, const Consumer *consu
 	}
 }
 
-/*
- * When PostgreSQL removes the Append of a single shard, it moves the InitPlans to the shard's plan,
- * but not the parameters that they depend on. A wrapper would not pass on a change of those.
- */
-static void add_params_of_init_plans(const Splitter *splitter, Plan *plan)
-{
-	ListCell *cell;
-
-	check_stack_depth();
-	foreach (cell, plan->initPlan)
-	{
-		Plan *init = list_nth(splitter->scope.subplans, lfirst_node(SubPlan, cell)->plan_id - 1);
-
-		add_params_of_init_plans(splitter, init);
-		plan->extParam = bms_union(plan->extParam, init->extParam);
-		plan->allParam = bms_union(plan->allParam, init->extParam);
-	}
-}
-
 static CustomScan *try_each_wrapper(Splitter *splitter, Plan *plan, int group,
 									const Consumer *consumer)
 {
 	CustomScan *wrapper = NULL;
 
-	if (splitter->scope.subplans != NIL)
-		add_params_of_init_plans(splitter, plan);
 	if (may_be_compound(splitter, plan, consumer))
 	{
 		wrapper = try_wrap_compound(splitter, plan, consumer, true);
