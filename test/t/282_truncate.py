@@ -146,6 +146,36 @@ def results_are_those_of_postgresql(c):
 
 
 @test
+def triggers_see_the_restart_where_postgresql_makes_it(c):
+    make(c, """CREATE TABLE seeded (id serial PRIMARY KEY); CREATE TABLE drawn (id bigint);
+        CREATE FUNCTION seed() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            BEGIN
+                IF TG_NARGS > 0 THEN INSERT INTO seeded DEFAULT VALUES; RAISE 'undo'; END IF;
+            EXCEPTION WHEN raise_exception THEN RETURN NULL; END;
+            INSERT INTO seeded DEFAULT VALUES; INSERT INTO drawn VALUES (lastval());
+            RETURN NULL; END$$;
+        CREATE TRIGGER early BEFORE TRUNCATE ON seeded EXECUTE FUNCTION seed();
+        CREATE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed()""",
+         "INSERT INTO seeded SELECT FROM generate_series(1, 50)")
+    c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
+    equal(c.value(3, "INSERT INTO seeded DEFAULT VALUES RETURNING id"), "2")
+    same_rows(c, "SELECT id FROM drawn ORDER BY 1", [("1",), ("51",)])
+    make(c, "DROP TRIGGER early ON seeded",
+         "CREATE OR REPLACE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed('undo')")
+    c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
+    assert int(c.value(3, "INSERT INTO seeded DEFAULT VALUES RETURNING id")) <= 2
+
+
+@test
+def a_truncation_ends_the_rechecks_of_a_deferrable_key(c):
+    make(c, "CREATE TABLE swapped (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)")
+    c.execute(1, """CREATE TABLE beside (); TRUNCATE swapped;
+                    INSERT INTO swapped SELECT g, g FROM generate_series(1, 3) g;
+                    UPDATE swapped SET place = place + 1; TRUNCATE swapped""")
+    same_rows(c, "TABLE swapped", [])
+
+
+@test
 def only_users_of_the_relations_wait(c):
     make(c, "CREATE TABLE held (id int); CREATE TABLE free (id int); CREATE TABLE swapped (id int);"
             "CREATE MATERIALIZED VIEW report AS SELECT 1; INSERT INTO swapped VALUES (1)")

@@ -376,6 +376,7 @@ static void read_empty(ApplyBody *a, NdReader *r)
 	if (parent == NULL)
 	{
 		visits_before_emptying(relid);
+		apply_recheck_forget(&a->rechecks, relid);
 		truncate_replay(relid, flags, list_member_oid(a->emptied, relid));
 		apply_concurrently_refreshed = flags & EMPTY_CONCURRENTLY ? relid : InvalidOid;
 	}

@@ -259,6 +259,8 @@ extern bool apply_accept_lost_row(const ApplyTable *table);
 
 /* Remember that this index must check the row at `tid` again at the end of the entry. */
 extern void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, Oid index);
+/* Call this before the table is emptied, because it may keep its file. */
+extern void apply_recheck_forget(ApplyRechecks *rechecks, Oid relid);
 /* Run the rechecks, after all batches are flushed. Waits for uncommitted rows. */
 extern void apply_recheck(ApplyRechecks *rechecks);
 

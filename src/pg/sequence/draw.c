@@ -9,6 +9,7 @@
  */
 #include "script_values.h"
 #include "sequence_internal.h"
+#include "truncation.h"
 
 #include "shmem.h"
 #include "state/member/damage.h"
@@ -131,6 +132,7 @@ replicated_after_changes(Oid sequence)
 	SequenceInfo *info;
 
 	LockRelationOid(sequence, RowExclusiveLock);
+	truncation_before_use(sequence);
 	info = replicated(sequence);
 	sequence_was_replicated |= info != NULL;
 	if (info != NULL)

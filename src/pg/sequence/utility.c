@@ -10,6 +10,7 @@
  * 2. What the object access hook notes is worked off when the innermost command around it is over; a command that fails takes its notes with it.
  */
 #include "sequence_internal.h"
+#include "truncation.h"
 
 #include "hooks.h"
 #include "shmem.h"
@@ -32,8 +33,7 @@ typedef enum NoteKind
 {
 	NOTE_DROPPED,
 	NOTE_ALTERED,				/* a sequence: is its name another one? */
-	NOTE_SCHEMA_ALTERED,
-	NOTE_TRUNCATED				/* a table, RESTART IDENTITY */
+	NOTE_SCHEMA_ALTERED
 } NoteKind;
 
 typedef struct Note
@@ -117,35 +117,10 @@ sequence_object_access(ObjectAccessType access, Oid class, Oid object, int sub, 
 	else if (access == OAT_POST_ALTER && class == NamespaceRelationId)
 		note_schema(object);
 	else if (access == OAT_TRUNCATE && noting && restarting)
-		note(NOTE_TRUNCATED, object, "", "");
+		truncation_note_table(object);
 }
 
 /* ---- what follows ---- */
-
-/* The cluster's sequence stands where the command has put the local one. */
-static void
-place_where_local(const SequenceInfo *info)
-{
-	int64		value;
-	bool		called;
-
-	row_local_position(info, &value, &called);
-	row_place(info, value, called);
-}
-
-static void
-finish_truncated(Oid table)
-{
-	ListCell   *lc;
-
-	foreach(lc, getOwnedSequences(table))
-	{
-		SequenceInfo *info = info_get(lfirst_oid(lc));
-
-		if (info != NULL && info->replicated)
-			place_where_local(info);
-	}
-}
 
 static void
 finish_note(const Note *n)
@@ -170,9 +145,6 @@ finish_note(const Note *n)
 			schema = get_namespace_name(n->oid);
 			if (schema != NULL && strcmp(schema, n->schema) != 0)
 				row_rename_schema(n->schema, schema);
-			break;
-		case NOTE_TRUNCATED:
-			finish_truncated(n->oid);
 			break;
 	}
 }
@@ -256,7 +228,7 @@ finish_alter(AlterSeqStmt *stmt)
 	if (!noting)
 		return;
 	if (has_option(stmt->options, "restart", false))
-		place_where_local(info);
+		row_place_at_local(info);
 	else
 		row_new_generation(info);
 }
@@ -322,6 +294,7 @@ run_noted(UtilityCall *call)
 	List	   *outer_notes = notes;
 	bool		outer_noting = noting;
 	bool		outer_restarting = restarting;
+	int			outer_restarts = truncation_count();
 
 	notes = NIL;
 	noting = nodedb_replicate_ddl && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && OidIsValid(row_table());
@@ -337,12 +310,15 @@ run_noted(UtilityCall *call)
 		/* CALL and DO may have ended the transaction; commands that concern sequences do not. */
 		if (IsTransactionState())
 			finish(pstmt->utilityStmt);
+		if (restarting)
+			truncation_finish(outer_restarts);
 	}
 	PG_FINALLY();
 	{
 		notes = outer_notes;
 		noting = outer_noting;
 		restarting = outer_restarting;
+		truncation_forget(outer_restarts);
 		ordered_leave_statement();
 	}
 	PG_END_TRY();
