@@ -5,6 +5,7 @@
  * setting empty, as it is outside tests, an event costs one branch.
  *
  *   backend   reserved           a schema change owns what it will lock, and has not run
+ *             nothing-to-do      a command with IF EXISTS or IF NOT EXISTS is not going to be replicated, and has not run
  *             index-announced    CREATE INDEX CONCURRENTLY has written its rows, and has not committed; no interrupt is served here
  *             index-built        ... every node has it, and it is no part of the schema yet
  *             index-looked       ... and the early look for duplicates, of a unique one, is over

@@ -891,6 +891,73 @@ def a_node_without_an_extension_is_told_to_install_it(c):
 
 
 @test
+def a_new_relation_may_have_a_namesake_in_the_search_path(c):
+    migrate(c, "CREATE SCHEMA shared; CREATE SCHEMA own; SET search_path = shared",
+            "CREATE TABLE t (id int); CREATE TABLE part (id int); CREATE TABLE copied (id int)",
+            "CREATE SEQUENCE s; CREATE MATERIALIZED VIEW m AS SELECT 1 id",
+            "CREATE TEMP VIEW v AS SELECT 1 id; CREATE TEMP TABLE hidden (id int)",
+            "SET search_path = absent, own, shared",
+            *["CREATE TABLE IF NOT EXISTS t (id int) PARTITION BY LIST (id)",
+              "CREATE TABLE IF NOT EXISTS part PARTITION OF t DEFAULT",
+              "CREATE TABLE IF NOT EXISTS copied AS SELECT 2 id",
+              "CREATE TABLE IF NOT EXISTS hidden (id int)",
+              "CREATE SEQUENCE IF NOT EXISTS s",
+              "CREATE MATERIALIZED VIEW IF NOT EXISTS m AS SELECT 2 id",
+              "CREATE OR REPLACE VIEW v AS SELECT 2 id"] * 2,
+            "INSERT INTO t VALUES (2); INSERT INTO own.hidden VALUES (1 + nextval('s'))")
+    for name in "t", "part", "copied", "hidden", "m", "v":
+        everywhere(c, "SELECT sum(id) FROM own." + name, "2")
+
+
+@test
+def a_command_with_nothing_to_do_changes_nothing_on_its_own(c):
+    create, drop = "CREATE TABLE IF NOT EXISTS raced (id int)", "DROP TABLE IF EXISTS raced"
+    for command, meanwhile, exists in (
+            (drop, create, "t"), (create, drop, "f"),
+            ("ALTER TABLE IF EXISTS raced RENAME TO other", create, "t")):
+        with Session(c, 1, "SET nodedb.stop_at = 'nothing-to-do'") as session:
+            session.start("BEGIN; %s; COMMIT" % command)
+            stopped(c, 1, "nothing-to-do", session.pid)
+            c.execute(2, meanwhile)
+            c.wait_caught_up()
+            release(c, 1, "nothing-to-do")
+            equal(session.end(), "40001", command)
+        everywhere(c, "SELECT count(*) = 1 FROM pg_tables WHERE tablename = 'raced'", exists)
+
+
+@test
+def planning_does_not_change_the_columns_of_a_new_relation(c):
+    query = "SELECT coalesce(NULL, short) AS x FROM sized"
+    migrate(c, "CREATE TABLE sized AS SELECT 'a'::varchar(5) AS short",
+            "CREATE TABLE planned AS " + query, "CREATE MATERIALIZED VIEW planned_view AS " + query,
+            "PREPARE p AS " + query, "CREATE TABLE executed AS EXECUTE p")
+    for name in "planned", "planned_view", "executed":
+        everywhere(c, "TABLE " + name, "a")
+    same_schema(c)
+
+
+@test
+def explain_creates_no_table_on_one_node(c):
+    with c.connect(1) as session:
+        session.execute("PREPARE p AS SELECT 1 a INTO explained UNION SELECT 2")
+        fails("0A000", session.execute, "EXPLAIN ANALYZE EXECUTE p")
+        session.execute("EXPLAIN EXECUTE p; EXECUTE p")
+        session.execute("PREPARE q AS SELECT 1 a INTO TEMP mine; EXPLAIN ANALYZE EXECUTE q")
+    everywhere(c, "SELECT count(*) FROM explained", "2")
+
+
+@test
+def privileges_on_a_system_catalog_reach_all_nodes(c):
+    allowed = ("SELECT (has_table_privilege('auditor', 'pg_proc', 'SELECT'),"
+               " has_column_privilege('auditor', 'pg_authid', 'rolname', 'SELECT'))")
+    migrate(c, "CREATE ROLE auditor; REVOKE SELECT ON pg_proc FROM PUBLIC",
+            "GRANT SELECT (rolname) ON pg_authid TO auditor")
+    everywhere(c, allowed, "(f,t)")
+    migrate(c, "GRANT SELECT ON pg_proc TO PUBLIC", "REVOKE ALL ON pg_authid FROM auditor")
+    everywhere(c, allowed, "(t,f)")
+
+
+@test
 def all_nodes_have_the_same_schema(c):
     same_schema(c)
 

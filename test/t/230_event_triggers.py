@@ -137,4 +137,29 @@ def an_end_trigger_changes_the_rewritten_table(c):
     expect(c, "t", "(5) (100)")
 
 
+@test
+def an_end_trigger_runs_before_the_rows_are_shipped(c):
+    shipped = "ALTER TABLE t ADD r float DEFAULT random()"
+    with trigger(c, "ddl_command_end", "INSERT INTO u VALUES (1)",
+                 "ALTER TABLE t ADD PRIMARY KEY (v); CREATE TABLE u (v int REFERENCES t)"):
+        c.execute(2, shipped)
+    expect(c, "u", "(1)")
+    with trigger(c, "ddl_command_end", "PERFORM nodedb.create_distributed_table('t', 'v', 2)"):
+        fails("0A000", c.execute, 2, shipped)
+    with trigger(c, "ddl_command_end", "PERFORM nodedb.undistribute_table('t')",
+                 "SELECT nodedb.create_distributed_table('t', 'v', 2)"):
+        fails("0A000", c.execute, 2, shipped)
+    expect(c, "t", "(1)")
+
+
+@test
+def an_end_trigger_refreshes_a_new_view(c):
+    refresh = "REFRESH MATERIALIZED VIEW m"
+    undone = "BEGIN %s; RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END" % refresh
+    for body in refresh, undone:
+        with trigger(c, "ddl_command_end", body, tags="'CREATE MATERIALIZED VIEW'"):
+            c.execute(2, "CREATE MATERIALIZED VIEW m AS TABLE t")
+        expect(c, "m", "(1)")
+
+
 main()

@@ -296,11 +296,23 @@ ddl_create_scope(RangeVar *rel, const char *access_method)
 	return is_temporary(rel) || strcmp(access_method, "nodedb") != 0 ? DDL_NODE : DDL_CLUSTER;
 }
 
+/* The relation that has the name where a new one would go. One elsewhere in the search path does not count. */
+static Oid
+find_namesake(const RangeVar *rel)
+{
+	List	   *path;
+
+	if (rel->schemaname != NULL)
+		return RangeVarGetRelid(rel, NoLock, true);
+	path = fetch_search_path(false);
+	return path != NIL ? get_relname_relid(rel->relname, linitial_oid(path)) : InvalidOid;
+}
+
 /* IF NOT EXISTS of something that is there: nothing happens here, so nothing may happen elsewhere. */
 static bool
 exists_already(DdlCommand *c, RangeVar *rel, bool if_not_exists)
 {
-	if (!if_not_exists || !OidIsValid(RangeVarGetRelid(rel, NoLock, true)))
+	if (!if_not_exists || !OidIsValid(find_namesake(rel)))
 		return false;
 	c->scope = DDL_PASS;
 	c->retry_fresh = true;
@@ -451,8 +463,11 @@ classify_ctas(DdlCommand *c)
 		c->scope = ddl_create_scope(stmt->into->rel, stmt->into->accessMethod);
 	if (c->scope != DDL_CLUSTER || exists_already(c, stmt->into->rel, stmt->if_not_exists))
 		return;
-	if (stmt->objtype == OBJECT_TABLE && c->fresh)
-		c->text = ddl_ctas_text(stmt);
+	if (!c->fresh)
+		return;
+	c->columns = ddl_ctas_columns(stmt);
+	if (stmt->objtype == OBJECT_TABLE)
+		c->text = ddl_ctas_text(stmt, c->columns);
 }
 
 static void
@@ -465,7 +480,7 @@ classify_view(DdlCommand *c)
 	c->scope = is_temporary(stmt->view) ? DDL_NODE : DDL_CLUSTER;
 	if (c->scope != DDL_CLUSTER)
 		return;
-	existing = RangeVarGetRelid(stmt->view, NoLock, true);
+	existing = find_namesake(stmt->view);
 	if (stmt->replace && OidIsValid(existing))
 	{
 		add_relation(c, existing);
@@ -974,7 +989,8 @@ classify_grant(DdlCommand *c)
 					   (Node *) makeTypeNameFromNameList((List *) object) : object);
 		else if (OidIsValid(relid = RangeVarGetRelid((RangeVar *) object, NoLock, true)))
 		{
-			found(c, ddl_relation_scope(relid));	/* no lock on the table */
+			/* This locks no table. Each node has its own rows in a system catalog, but the same privileges on it. */
+			found(c, IsCatalogRelationOid(relid) ? DDL_CLUSTER : ddl_relation_scope(relid));
 			add_named(c, RelationRelationId, relid);
 		}
 		else

@@ -12,6 +12,7 @@
 #include "lib/stringinfo.h"
 #include "nodes/parsenodes.h"
 #include "nodes/pg_list.h"
+#include "executor/execdesc.h"
 #include "storage/lock.h"
 #include "tcop/utility.h"
 
@@ -35,6 +36,7 @@ typedef struct DdlCommand
 	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */
 	bool		concurrently;	/* DROP INDEX CONCURRENTLY */
 	bool		fills;			/* CREATE MATERIALIZED VIEW ... WITH DATA */
+	TupleDesc	columns;		/* of CREATE TABLE AS or CREATE MATERIALIZED VIEW, before planning */
 	bool		found_node;
 	bool		found_cluster;
 	char	   *text;			/* what travels instead of the command's own text; NULL = its own */
@@ -337,7 +339,10 @@ extern char *ddl_source_text(PlannedStmt *pstmt, const char *source);
 /* The same without parsing it, which would repeat the parser's notices. */
 extern char *ddl_source_part(const PlannedStmt *pstmt, const char *source);
 /* CREATE TABLE with the columns that this CREATE TABLE AS will have: its rows travel as rows. */
-extern char *ddl_ctas_text(CreateTableAsStmt *stmt);
+extern TupleDesc ddl_ctas_columns(CreateTableAsStmt *stmt);
+extern char *ddl_ctas_text(CreateTableAsStmt *stmt, TupleDesc columns);
+/* Call this before a query runs. If it fills the running command's new relation, that gets the columns of the record. */
+extern void ddl_ctas_keep_columns(QueryDesc *query);
 /* Replace a clear password by its hash, in the statement and in the text: one secret on every node, none in the log. */
 extern char *ddl_hash_password(Node *stmt, char *text);
 

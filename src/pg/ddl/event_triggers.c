@@ -37,6 +37,7 @@ typedef struct Command
 	bool protects_settings;
 	bool in_rewrite_trigger;
 	RewriteReads *reads;
+	List *shipped;		   /* the tables whose rows it sends after its triggers have run */
 	List *outer_rewriting; /* ddl_rewriting of the commands around this one */
 } Command;
 
@@ -140,6 +141,7 @@ void event_triggers_end_protection(void)
 void event_triggers_watch_reads(const DdlCommand *c)
 {
 	current->reads = rewrite_reads_begin(c);
+	current->shipped = c->rewritten;
 }
 
 List *event_triggers_adapt_query(Query *query)
@@ -183,10 +185,18 @@ static bool may_affect_rewrite(const DdlCommand *c)
 
 void event_triggers_check_nested(const DdlCommand *c)
 {
+	const ListCell *cell;
+
 	for (const Command *outer = current->outer; outer != NULL; outer = outer->outer)
+	{
 		if (outer->protects_tables && may_affect_rewrite(c))
 			refuse_during_rewrite("the schema",
 								  psprintf("A function has run %s.", CreateCommandName(c->stmt)));
+		/* Sharding and placement would move rows that the other nodes do not have yet. */
+		foreach (cell, ddl_places(c->stmt) ? outer->shipped : NIL)
+			if (list_member_oid(c->relations, lfirst_oid(cell)))
+				ddl_rewrite_check(lfirst_oid(cell));
+	}
 }
 
 /* Calls of built-in functions cannot be watched. Only this one changes settings. */

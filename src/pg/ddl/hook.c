@@ -73,6 +73,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "commands/defrem.h"
+#include "commands/prepare.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
@@ -426,21 +427,40 @@ run_lock(UtilityCall *call, LockStmt *stmt)
 	read_rounds_expire();		/* even without a wait, as for an advisory lock */
 }
 
+static bool
+is_replicated_target(const IntoClause *into)
+{
+	return into != NULL && ddl_create_scope(into->rel, into->accessMethod) == DDL_CLUSTER;
+}
+
+/* Whether the statement, parsed or analyzed, creates a replicated table or materialized view from a query. */
+static bool
+creates_from_query(Node *stmt)
+{
+	if (IsA(stmt, ExecuteStmt))
+	{
+		const RawStmt *prepared = FetchPreparedStatement(((ExecuteStmt *) stmt)->name, true)->plansource->raw_parse_tree;
+
+		return prepared != NULL && creates_from_query(prepared->stmt);
+	}
+	if (IsA(stmt, CreateTableAsStmt))
+		return ((CreateTableAsStmt *) stmt)->objtype == OBJECT_MATVIEW || is_replicated_target(((CreateTableAsStmt *) stmt)->into);
+	if (IsA(stmt, SelectStmt) && ((SelectStmt *) stmt)->op != SETOP_NONE)
+		return creates_from_query((Node *) ((SelectStmt *) stmt)->larg);
+	return IsA(stmt, SelectStmt) && is_replicated_target(((SelectStmt *) stmt)->intoClause);
+}
+
 static void
 refuse_explained_ctas(ExplainStmt *stmt)
 {
 	Query	   *query = (Query *) stmt->query;
-	CreateTableAsStmt *ctas;
 	bool		analyze = false;
 	ListCell   *lc;
 
 	foreach(lc, stmt->options)
 		if (strcmp(lfirst_node(DefElem, lc)->defname, "analyze") == 0)
 			analyze = defGetBoolean(lfirst_node(DefElem, lc));
-	if (!analyze || !IsA(query, Query) || query->commandType != CMD_UTILITY || !IsA(query->utilityStmt, CreateTableAsStmt))
-		return;
-	ctas = (CreateTableAsStmt *) query->utilityStmt;
-	if (ctas->objtype == OBJECT_MATVIEW || ddl_create_scope(ctas->into->rel, ctas->into->accessMethod) == DDL_CLUSTER)
+	if (analyze && IsA(query, Query) && query->commandType == CMD_UTILITY && creates_from_query(query->utilityStmt))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("EXPLAIN ANALYZE is not supported for a command that creates a replicated table"),
@@ -552,12 +572,10 @@ run_schema_command(void *arg)
 			c->scope = DDL_NODE;
 	}
 	if (c->scope == DDL_PASS)
-	{
 		note_others(c->stmt);
-		outer = ddl_touched_begin(NULL);
-	}
-	else
-		outer = ddl_touched_begin(c);
+	if (c->scope == DDL_PASS && c->retry_fresh)
+		STOP_EVENT("nothing-to-do");
+	outer = ddl_touched_begin(c->scope != DDL_PASS || (c->retry_fresh && nodedb_replicate_ddl) ? c : NULL);
 	PG_TRY();
 	{
 		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))

@@ -55,7 +55,7 @@ ddl_matview_rows(DdlCommand *c)
 
 		if (IsA(c->stmt, CreateTableAsStmt) && object->classId == RelationRelationId && object->objectSubId == 0 &&
 			get_rel_relkind(object->objectId) == RELKIND_MATVIEW)
-			ddl_ship_rows(object->objectId);
+			truncate_ship_new_view(object->objectId);
 	}
 }
 

@@ -127,6 +127,7 @@ void row_access_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	if (unlikely(apply_active) && trust_keys_answer(query))
 		return;
+	ddl_ctas_keep_columns(query);
 	WITH_REAL_ROWS(executor_next(query, call));
 }
 

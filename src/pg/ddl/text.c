@@ -18,6 +18,7 @@
 #include "commands/tablecmds.h"
 #include "commands/user.h"
 #include "common/keywords.h"
+#include "executor/executor.h"
 #include "lib/stringinfo.h"
 #include "libpq/crypt.h"
 #include "miscadmin.h"
@@ -128,39 +129,43 @@ next_name(ListCell **given, List *names, const char *otherwise)
 	return name;
 }
 
-static void
-append_columns(StringInfo out, CreateTableAsStmt *stmt)
+TupleDesc
+ddl_ctas_columns(CreateTableAsStmt *stmt)
 {
 	Query	   *query = castNode(Query, stmt->query);
-	List	   *names = stmt->into->colNames;
-	ListCell   *given = list_head(names);
-	ListCell   *lc;
 
-	if (query->commandType == CMD_UTILITY)
-	{
-		ExecuteStmt *execute = castNode(ExecuteStmt, query->utilityStmt);
-		TupleDesc	desc = FetchPreparedStatementResultDesc(FetchPreparedStatement(execute->name, true));
+	if (query->commandType != CMD_UTILITY)
+		return ExecCleanTypeFromTL(query->targetList);
+	return FetchPreparedStatementResultDesc(FetchPreparedStatement(castNode(ExecuteStmt, query->utilityStmt)->name, true));
+}
 
-		for (int i = 0; desc != NULL && i < desc->natts; i++)
-		{
-			Form_pg_attribute att = TupleDescAttr(desc, i);
+/* PostgreSQL takes the type modifiers from the plan, where inlining or folding may have changed them. */
+void
+ddl_ctas_keep_columns(QueryDesc *query)
+{
+	const DdlCommand *c = ddl_running_command();
 
-			append_column(out, next_name(&given, names, NameStr(att->attname)), att->atttypid, att->atttypmod, att->attcollation);
-		}
+	if (c == NULL || c->columns == NULL || query->dest->mydest != DestIntoRel || query->tupDesc->natts != c->columns->natts)
 		return;
-	}
-	foreach(lc, query->targetList)
-	{
-		TargetEntry *tle = lfirst_node(TargetEntry, lc);
-		Node	   *expr = (Node *) tle->expr;
+	for (int i = 0; i < c->columns->natts; i++)
+		TupleDescAttr(query->tupDesc, i)->atttypmod = TupleDescAttr(c->columns, i)->atttypmod;
+}
 
-		if (!tle->resjunk)
-			append_column(out, next_name(&given, names, tle->resname), exprType(expr), exprTypmod(expr), exprCollation(expr));
+static void
+append_columns(StringInfo out, List *names, TupleDesc columns)
+{
+	ListCell   *given = list_head(names);
+
+	for (int i = 0; columns != NULL && i < columns->natts; i++)
+	{
+		Form_pg_attribute att = TupleDescAttr(columns, i);
+
+		append_column(out, next_name(&given, names, NameStr(att->attname)), att->atttypid, att->atttypmod, att->attcollation);
 	}
 }
 
 char *
-ddl_ctas_text(CreateTableAsStmt *stmt)
+ddl_ctas_text(CreateTableAsStmt *stmt, TupleDesc columns)
 {
 	IntoClause *into = stmt->into;
 	StringInfoData out;
@@ -169,7 +174,7 @@ ddl_ctas_text(CreateTableAsStmt *stmt)
 	initStringInfo(&out);
 	appendStringInfo(&out, "CREATE TABLE %s (",
 					 quote_qualified_identifier(get_namespace_name(RangeVarGetCreationNamespace(into->rel)), into->rel->relname));
-	append_columns(&out, stmt);
+	append_columns(&out, into->colNames, columns);
 	appendStringInfoString(&out, ") USING nodedb");
 	foreach(lc, into->options)
 	{

@@ -5,6 +5,7 @@
  * 1. Every distributed table that a replicated command locks has its relation key in the write set, by its old name and by its new one.
  * 2. A replicated object never depends on a local one: the command would fail, or mean something else, on other nodes.
  * 3. The names of new relations travel, so that a replica notices when a local object has taken one. Other names are corrected (names.c).
+ * 4. A command that is not replicated because it had nothing to do changes nothing.
  */
 #include "ddl.h"
 #include "ddl_internal.h"
@@ -39,6 +40,7 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_largeobject.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
 #include "catalog/pg_trigger.h"
@@ -106,6 +108,18 @@ check_local_index_drop(Oid index, int flags)
 				 errhint("Set nodedb.replicate_ddl = on.")));
 }
 
+/* Such a command holds no lock, so another node's change can arrive between its classification and its run. An event trigger may write large objects. */
+static void
+refuse_unexpected_change(Oid classid)
+{
+	if (classid != LargeObjectRelationId)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access due to a concurrent schema change"),
+				 errdetail("An object that %s names has just been created or dropped.", CreateCommandName(current->stmt)),
+				 errhint("The transaction might succeed if retried.")));
+}
+
 void
 ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
@@ -125,6 +139,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		event_triggers_check_function(objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
+	if (current->scope == DDL_PASS)
+		refuse_unexpected_change(classid);
 	if (access == OAT_DROP && classid == RelationRelationId && !nodedb_replicate_ddl && !apply_active)
 		check_local_index_drop(objid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE)

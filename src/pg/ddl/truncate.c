@@ -337,6 +337,27 @@ bool truncate_capture(Relation rel)
 
 /* ---- commands ---- */
 
+static void ship_view(Oid relid, uint8 flags)
+{
+	Relation rel =
+		try_table_open(relid, AccessShareLock); /* an event trigger may have dropped it */
+
+	if (rel == NULL)
+		return;
+	record_table(rel, list_make1_oid(relid),
+				 flags | (RelationIsPopulated(rel) ? 0 : EMPTY_NO_DATA));
+	table_close(rel, NoLock);
+	ddl_ship_rows(relid);
+}
+
+void truncate_ship_new_view(Oid relid)
+{
+	if (list_member_oid(emptied.locked, relid))
+		ship_view(relid, EMPTY_FIRST | EMPTY_REFRESH);
+	else
+		ddl_ship_rows(relid);
+}
+
 static void run_refresh(const Targets *targets, void (*run)(void *arg), void *arg)
 {
 	Oid relid = linitial_oid(targets->relids);
@@ -350,12 +371,7 @@ static void run_refresh(const Targets *targets, void (*run)(void *arg), void *ar
 	table_close(rel, NoLock);
 	run(arg);
 	CommandCounterIncrement();
-	rel = try_table_open(relid, AccessShareLock); /* an event trigger may have dropped it */
-	if (rel == NULL)
-		return;
-	record_table(rel, targets->relids, flags | (RelationIsPopulated(rel) ? 0 : EMPTY_NO_DATA));
-	table_close(rel, NoLock);
-	ddl_ship_rows(relid);
+	ship_view(relid, flags);
 }
 
 static void run_locked(Targets *targets, void (*run)(void *arg), void *arg)

@@ -23,6 +23,8 @@ extern bool truncate_run_command(Node *stmt, void (*run)(void *arg), void *arg);
  * other C code. Returns false if the caller has to replicate that in the way of release 0.6.
  */
 extern bool truncate_capture(Relation rel);
+/* Ship the rows of a new materialized view. They replace those of an event trigger's REFRESH. */
+extern void truncate_ship_new_view(Oid relid);
 /* Whether the transaction has truncated or refreshed all of these relations, and has their locks. */
 extern bool truncate_has_locked(const List *relids);
 /* Whether the committing transaction needs to be prepared on the other nodes (preparation.h). */

@@ -9,6 +9,7 @@
 #include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "commands/extension.h"
+#include "ddl/ddl.h"
 #include "ddl/extension_rows.h"
 #include "locks/rows.h"
 #include "util/process_mode.h"
@@ -92,7 +93,8 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 	needed = needed_mode(rel, tid, slot, mode);
 	result = lock_with_cluster(rel, tid, snapshot, slot, cid, needed, wait_policy, flags, tmfd);
 	row_locks_after(result);
-	if (result == TM_Ok)
+	/* The other nodes may not have the rows of a table that is being rewritten, and it is locked there as a whole. */
+	if (result == TM_Ok && !list_member_oid(ddl_rewriting, RelationGetRelid(rel)))
 		writeset_row_lock(rel, slot, needed);
 	if (needed == mode || (result != TM_Ok && result != TM_SelfModified) || !tmfd->traversed)
 		return result;
