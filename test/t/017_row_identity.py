@@ -11,7 +11,9 @@ import signal
 import subprocess
 
 from harness import equal, fails, fixture, long_test, main, poll, same_everywhere, setup, test
+from harness import skip
 from cluster import BIN
+from postgres import has_icu
 from scenario import Session, local, make, release, stopped
 from workers import stop_when_idle
 
@@ -254,6 +256,18 @@ def index_is_created_while_a_row_is_locked(c):
         make(c, "CREATE UNIQUE INDEX late_a ON late (other)", UPDATES[0].format("late", code))
         equal(child.start("COMMIT").end() in ("ok", "40001"), True)
     same_everywhere(c, "late", "late_child")
+
+
+@test
+def values_that_only_a_collation_makes_equal_conflict(c):
+    if not has_icu():
+        skip("this PostgreSQL has no ICU")
+    make(c, "CREATE COLLATION blind (provider = icu, locale = 'und-u-ks-level1',"
+            " deterministic = false)", "CREATE TABLE named (k name COLLATE blind UNIQUE)")
+    with Session(c, 1) as first, Session(c, 2) as second:
+        for session, name in (first, "a"), (second, "A"):
+            session.execute("BEGIN; INSERT INTO named VALUES ('%s')" % name)
+        equal(commit_concurrently(c, first, second), ["ok", "40001"])
 
 
 @test

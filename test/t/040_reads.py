@@ -128,6 +128,8 @@ PATHS = {
 	"immutable_in_trigger": ([], "INSERT INTO loc_immutable VALUES (1) RETURNING v", []),
 	"immutable_behind_a_reader": ([], "INSERT INTO loc_both VALUES (1) RETURNING v", []),
 	"copy_table": ([], "COPY r TO '{out}'", [None]),
+	"copy_table_in_function": ([], "DO $$ BEGIN COPY r TO '{out}'; END $$", [None]),
+	"copy_table_in_function_in_block": (["BEGIN"], "DO $$ BEGIN COPY r TO '{out}'; END $$", [None]),
 	"copy_query": ([], "COPY (SELECT * FROM r) TO '{out}'", [None]),
 	"copy_table_rr": ([RR], "COPY r TO '{out}'", [None]),
 	"copy_table_in_block": (["BEGIN", "SELECT 1"], "COPY r TO '{out}'", [None]),
@@ -340,6 +342,20 @@ def change_of_a_named_row_asks_nobody_where_its_group_leads(c):
 	equal(c.value(leader, "SELECT v FROM named WHERE id = 1"), "400")
 	if asked[leader] > 50 or asked[leader % 3 + 1] < 200:
 		raise AssertionError("node %d leads; rounds by node: %s" % (leader, asked))
+
+
+@test
+def change_of_a_named_row_calls_a_volatile_function_once(c):
+	prepare(c, "CREATE TABLE replaced (id int PRIMARY KEY, n bigint); INSERT INTO replaced VALUES (1, 0); CREATE SEQUENCE calls")
+	leader = c.leader(1)
+	with c.connect(leader % 3 + 1) as holder, Session(c, leader) as session:
+		holder.execute("BEGIN; SELECT FROM replaced FOR UPDATE")
+		c.wait_caught_up()
+		session.start("UPDATE replaced SET n = nextval('calls') WHERE id = 1")
+		poll("the wait", lambda: c.execute(leader, "SELECT FROM nodedb.locks"))
+		holder.execute("DELETE FROM replaced; INSERT INTO replaced VALUES (1, 0); COMMIT")
+		equal(session.end(), "ok")
+		equal(session.execute("SELECT currval('calls'), n FROM replaced"), [("1", "0")])
 
 
 @test

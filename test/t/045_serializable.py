@@ -81,6 +81,8 @@ CHANGED = (
 	("SAVEPOINT s; SELECT n FROM item WHERE id = 23; ROLLBACK TO s", "UPDATE item SET n = 1 WHERE id = 23"),
 	("SELECT 1 FROM item x WHERE id = 206 FOR KEY SHARE OF x", "INSERT INTO item VALUES (206, 'zzz', 4)"),
 	("SELECT 1 FROM item x WHERE n = 0 AND id = 24 FOR KEY SHARE OF x", "UPDATE item SET n = 1 WHERE id = 24"),
+	("SELECT (SELECT sum(b.n) FROM item b WHERE b.kind + 0 = a.kind) FROM item a WHERE id = 26", "UPDATE item SET n = 1 WHERE id = 36"),
+	("SELECT (SELECT max(n) FROM item) FROM item WHERE id = 27", "UPDATE item SET n = 1 WHERE id = 28"),
 	("SELECT n FROM item WHERE id = 25", "TRUNCATE item CASCADE"),
 )
 
@@ -316,6 +318,19 @@ def skewed(c, level, first, second):
 			except Error as error:
 				outcomes.append(error.sqlstate)
 	return outcomes
+
+
+@test
+def a_caught_foreign_key_violation_is_a_read(c):
+	make(c, "CREATE TABLE kept (id int PRIMARY KEY, archived bool); CREATE TABLE keeps (id int PRIMARY KEY REFERENCES kept, other int REFERENCES kept)",
+		 "INSERT INTO kept VALUES (1), (2), (3); INSERT INTO keeps VALUES (1, NULL), (3, 2)")
+	for parent, child in (1, 1), (2, 3):		# with and without an index
+		with c.connect(1) as session:
+			session.execute(BEGIN + "SERIALIZABLE; SET LOCAL enable_seqscan = off")
+			session.execute("DO $$BEGIN DELETE FROM kept WHERE id = {0}; EXCEPTION WHEN foreign_key_violation THEN"
+							" UPDATE kept SET archived = true WHERE id = {0}; END$$".format(parent))
+			c.execute(2, "DELETE FROM keeps WHERE id = $1", child)
+			fails("40001", session.execute, "COMMIT")
 
 
 @test

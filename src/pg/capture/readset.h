@@ -68,6 +68,7 @@ typedef struct ScanCover
 {
 	Oid			relid;			/* InvalidOid: none */
 	bool		rows;			/* rows that are found must be noted */
+	bool		only_index;		/* any other scan belongs to a subquery that the node evaluates */
 } ScanCover;
 
 extern ScanCover tableam_scan_cover;

@@ -178,6 +178,14 @@ static bool find_hash_function(Oid equality, Oid *function, HashKind *kind)
 	return OidIsValid(*function);
 }
 
+/* Other types, such as name and citext, compare by a nondeterministic collation, but hash without it. */
+static bool hash_follows_collation(Oid collation, Oid base)
+{
+	Oid			type = type_is_array(base) ? getBaseType(get_element_type(base)) : base;
+
+	return !OidIsValid(collation) || get_collation_isdeterministic(collation) || type == TEXTOID || type == VARCHAROID || type == BPCHAROID;
+}
+
 /* false: no hash agrees with this column's equality on every node. */
 static bool choose_hash(KeyColumn *column, Oid opcintype, int16 equal_strategy, Oid typid, MemoryContext cx)
 {
@@ -185,7 +193,7 @@ static bool choose_hash(KeyColumn *column, Oid opcintype, int16 equal_strategy, 
 	Oid			equality = get_opfamily_member(column->family, opcintype, opcintype, equal_strategy);
 	Oid			function;
 
-	if (!OidIsValid(equality) || !find_hash_function(equality, &function, &column->kind))
+	if (!OidIsValid(equality) || !find_hash_function(equality, &function, &column->kind) || !hash_follows_collation(column->collation, base))
 		return false;
 	if (value_holds_oids(base))
 	{
@@ -218,9 +226,9 @@ bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, Memory
 	return choose_hash(column, index->rd_opcintype[i], index->rd_rel->relam == HASH_AM_OID ? HTEqualStrategyNumber : BTEqualStrategyNumber, typid, cx);
 }
 
-bool key_column_is_hashable(Oid opclass, Oid typid)
+bool key_column_is_hashable(Oid opclass, Oid collation, Oid typid)
 {
-	KeyColumn	column = {.family = get_opclass_family(opclass)};
+	KeyColumn	column = {.family = get_opclass_family(opclass), .collation = collation};
 
 	return choose_hash(&column, get_opclass_input_type(opclass), BTEqualStrategyNumber, typid, CurrentMemoryContext);
 }

@@ -112,6 +112,8 @@ static bool names_all_rows(HeapTuple row)
 	bool is_null;
 	const oidvector *classes = (oidvector *) DatumGetPointer(
 		SysCacheGetAttr(INDEXRELID, row, Anum_pg_index_indclass, &is_null));
+	const oidvector *collations = (oidvector *) DatumGetPointer(
+		SysCacheGetAttr(INDEXRELID, row, Anum_pg_index_indcollation, &is_null));
 
 	if (!form->indisunique || !form->indisvalid || !form->indimmediate ||
 		!heap_attisnull(row, Anum_pg_index_indpred, NULL))
@@ -122,7 +124,7 @@ static bool names_all_rows(HeapTuple row)
 		Form_pg_attribute column = tuple != NULL ? (Form_pg_attribute) GETSTRUCT(tuple) : NULL;
 
 		if (column == NULL || !column->attnotnull ||
-			!key_column_is_hashable(classes->values[i], column->atttypid))
+			!key_column_is_hashable(classes->values[i], collations->values[i], column->atttypid))
 			return false;
 	}
 	return true;

@@ -1005,9 +1005,11 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 			return;
 		if (read_wait(&groups, false) == READ_RENEW)
 		{
-			if (context != PROCESS_UTILITY_TOPLEVEL)
-				read_raise_old_snapshot();
-			read_renew_portal(ActivePortal);
+			/* In a function, the active snapshot is the statement's own, because STABLE ones cannot run it. */
+			if (context == PROCESS_UTILITY_TOPLEVEL)
+				read_renew_portal(ActivePortal);
+			else if (ActiveSnapshotSet())
+				read_renew_active_snapshot();
 		}
 		read_mark_waited(&groups);
 	}

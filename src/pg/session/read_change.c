@@ -17,7 +17,7 @@
  *    the reported result uncertified.
  * 2. Finding no row proves nothing, because this node may lag. The statement then waits and runs
  *    again. Up to that point it has changed nothing, fired no trigger and called no volatile
- *    function in its conditions.
+ *    function.
  * 3. An error may be caused by a stale row. It is reported only if this node is confirmed to have
  *    been the leader throughout. Otherwise it becomes a serialization failure.
  * 4. Nested queries do their own waiting.
@@ -86,7 +86,8 @@ static bool changes_one_row(const QueryDesc *query, Oid relid, StringInfo key)
 	/* The foreign key triggers of an UPDATE fire afterward, and only for a row. */
 	return row_key(query, relid, key) && !has_triggers(relid, plan->commandType != CMD_UPDATE) &&
 		   !IsA(outerPlan(plan->planTree), Result) &&
-		   !contain_volatile_functions((Node *) outerPlan(plan->planTree)->qual);
+		   !contain_volatile_functions((Node *) outerPlan(plan->planTree)->qual) &&
+		   !contain_volatile_functions((Node *) outerPlan(plan->planTree)->targetlist);
 }
 
 /*

@@ -91,6 +91,13 @@ is_key_check(EState *estate)
 	return (kind == FOREIGN_KEY_PARENT || kind == FOREIGN_KEY_CHILDREN) && list_length(estate->es_plannedstmt->rowMarks) == 1;
 }
 
+/* A row that such a check finds raises an error. That ends the row's lock, but the transaction may survive it. */
+static bool
+checks_for_children(EState *estate)
+{
+	return IsSubTransaction() && foreign_key_query(estate->es_plannedstmt, estate) == FOREIGN_KEY_CHILDREN;
+}
+
 /* Queries of foreign keys that look for referencing rows bring a snapshot to compare with. */
 static bool
 is_of_foreign_key(EState *estate)
@@ -429,7 +436,7 @@ run_covered(PlanState *node, bool rows)
 	ScanCover	outer = tableam_scan_cover;
 	TupleTableSlot *slot;
 
-	tableam_scan_cover = (ScanCover) {RelationGetRelid(((ScanState *) node)->ss_currentRelation), rows};
+	tableam_scan_cover = (ScanCover) {RelationGetRelid(((ScanState *) node)->ss_currentRelation), rows, true};
 	slot = (*original_of(node)) (node);
 	tableam_scan_cover = outer;
 	return slot;
@@ -478,7 +485,7 @@ run_and_note(PlanState *node)
 		become(node, *original_of(node));
 		return node->ExecProcNodeReal(node);
 	}
-	slot = run_covered(node, !foreign_key);
+	slot = run_covered(node, !foreign_key || checks_for_children(node->state));
 	if (foreign_key && (!TupIsNull(slot) || node->state->es_crosscheck_snapshot != InvalidSnapshot))
 		return slot;
 	work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look-up", ALLOCSET_SMALL_SIZES);
@@ -527,6 +534,8 @@ covered_seq_scan(NodeWrapper *wrapper)
 	tableam_scan_cover = outer;
 	if (TupIsNull(slot) && wrapper->node->state->es_crosscheck_snapshot == InvalidSnapshot)
 		readset_relation(rel);
+	else if (!TupIsNull(slot) && checks_for_children(wrapper->node->state))
+		readset_row(rel, ((ScanState *) wrapper->node)->ss_ScanTupleSlot);
 	return slot;
 }
 

@@ -32,7 +32,7 @@ TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, str
 	move_state_check_standby(rel);
 	resharded_check(RelationGetRelid(rel), snapshot);
 	if (unlikely(IsolationIsSerializable()) && !(flags & (SO_TYPE_ANALYZE | SO_TYPE_BITMAPSCAN)) && snapshot != NULL && IsMVCCSnapshot(snapshot) &&
-		tableam_scan_cover.relid != RelationGetRelid(rel) && readset_wanted(rel))
+		(tableam_scan_cover.relid != RelationGetRelid(rel) || tableam_scan_cover.only_index) && readset_wanted(rel))
 		readset_relation(rel);
 	if (unlikely(trust_checks_adds_partition) && parallel == NULL && row_storage_of(rel) == tableam_heap && trust_checks_is_validation(rel, snapshot, flags))
 	{
