@@ -276,7 +276,8 @@ HAVING bool_and((l.objsubid, l.provider) = (0, 'nodedb'))
 						WHERE (adrelid, adnum, attgenerated) = (attrelid, attnum, '')))::text) > 1)
 	OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute p USING (attname)
 			   WHERE (a.attrelid, p.attrelid) = (s.oid, t.oid) AND NOT a.attisdropped
-				AND (EXISTS (SELECT FROM unnest(a.attoptions) option WHERE option ^@ 'n_distinct')
+				AND (EXISTS (SELECT FROM unnest(a.attoptions) option
+							 WHERE option ^@ 'n_distinct' AND option <> ALL (coalesce(p.attoptions, '{}')))
 					 OR a.attcompression NOT IN ('', p.attcompression)
 					 OR EXISTS (SELECT grantee, privilege_type, is_grantable FROM aclexplode(a.attacl)
 								WHERE grantee NOT IN (s.relowner, t.relowner)

@@ -214,8 +214,11 @@ def row_triggers_still_see_their_table_after_leaving(_):
         assert "stamp" in fails("55000", c.execute, 1, "SELECT nodedb.leave_cluster()").detail
         for table in "t", "p":
             c.execute(1, f"SELECT nodedb.undistribute_table('{table}')")
+        c.execute(1, "CREATE TABLE stays (id int)")
+        c.execute(1, "SELECT nodedb.create_distributed_table('stays', 'id', 2)")
         for node in c:
             c.execute(node, "SELECT nodedb.leave_cluster(force => true)", consistency="local")
+            assert node == 2 or "1 sharded table becomes a partitioned table" in c.log(1)
             for table, origin in ("t", "t"), ("p", "monday"):
                 c.execute(node, f"INSERT INTO {table} VALUES (2)")
                 equal(c.execute(node, f"SELECT origin FROM {table}"), [(origin,)] * 2)

@@ -58,6 +58,19 @@ def a_correlated_subquery_on_one_shard_runs_for_each_row(c):
 
 
 @test
+def a_hashed_subquery_runs_once_for_all_shards(c):
+    with c.connect(1) as session:
+        session.execute("BEGIN; CREATE TEMP SEQUENCE calls")
+        equal(session.execute("SELECT count(*), currval('calls') FROM sharded WHERE id NOT IN"
+                              " (SELECT nextval('calls') FROM generate_series(1, 10))"),
+              [("50", "10")])
+        equal(len(session.execute("""UPDATE sharded SET v = -1 WHERE v = -2 OR id IN (
+            SELECT id FROM sharded WHERE v > 0 ORDER BY id LIMIT 10 FOR UPDATE SKIP LOCKED)
+            RETURNING id""")), 10)
+        session.execute("ROLLBACK")
+
+
+@test
 def a_key_lookup_evaluates_no_cast_that_the_statement_avoids(c):
     with c.connect(1) as session:
         session.execute("""CREATE UNIQUE INDEX by_id ON sharded (id);

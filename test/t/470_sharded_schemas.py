@@ -378,7 +378,7 @@ def commands_on_a_table_keep_its_dump_whole(c):
         p.sharded.execute("SET allow_in_place_tablespaces = on")
         p.sharded.execute("CREATE TABLESPACE fast LOCATION ''")
         for sql in ("ALTER name SET COMPRESSION default", "SET TABLESPACE fast",
-                    "SET TABLESPACE pg_default"):
+                    "SET TABLESPACE pg_default", "ALTER name SET (n_distinct = 5)"):
             p.run("ALTER TABLE firm " + sql, "TABLE firm")
             equal(p.sharded.execute(DUMPED_AS_PARTITIONS), [], sql)
         p.run("ALTER TABLE firm ADD code int DEFAULT 1",
@@ -623,11 +623,41 @@ def a_search_by_name_alone_omits_the_relations_of_nodedb(c):
         equal(c.value(2, "SELECT count(*) FROM " + query), "1", query)
     equal(c.execute(2, "SELECT FROM pg_type LEFT JOIN pg_class c ON relname = typname"
                        " WHERE typrelid <> 0 AND c.oid IS NULL"), [])
+    c.execute(1, """CREATE VIEW found AS SELECT FROM pg_tables WHERE tablename = 'votes';
+                    CREATE MATERIALIZED VIEW kept AS SELECT FROM pg_class WHERE relname = 'votes';
+                    REFRESH MATERIALIZED VIEW kept""")
+    equal([c.value(2, "SELECT count(*) FROM " + view) for view in ("found", "kept")], ["1", "1"])
+    c.execute(1, "DROP VIEW found; DROP MATERIALIZED VIEW kept")
     many = " OR ".join(f"relname = 'absent{i}'" for i in range(10000))
     equal(c.execute(2, "SELECT FROM pg_class WHERE " + many), [])
     plan = c.execute(2, "EXPLAIN SELECT relname FROM pg_class WHERE relname LIKE 'abc%'")
     assert "Index Cond" in str(plan), plan
     c.execute(1, "DROP TABLE votes")
+
+
+@test
+def a_cascade_does_not_drop_a_table_for_its_distribution_column(c):
+    create = """CREATE SCHEMA kinds; CREATE SCHEMA app; CREATE DOMAIN kinds.region AS int;
+                CREATE TABLE app.event (r kinds.region);
+                CREATE TABLE app.timed (r kinds.region, day int) PARTITION BY LIST (day);
+                CREATE TABLE app.today PARTITION OF app.timed DEFAULT"""
+    for table in "event", "timed":
+        c.execute(1, create)
+        c.execute(1, "SELECT nodedb.create_distributed_table($1, 'r', 2)", "app." + table)
+        for command in "DOMAIN kinds.region", "SCHEMA kinds":
+            fails("2BP01", c.execute, 2, "DROP %s CASCADE" % command)
+        c.execute(2, "DROP SCHEMA kinds, app CASCADE")
+
+
+@test
+def grouping_by_a_cast_of_the_key_unites_the_shards(c):
+    c.execute(1, """CREATE TABLE padded AS SELECT rpad('a', g % 8 + 1) AS k
+                    FROM generate_series(1, 800) g""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('padded', 'k', 4)")
+    for node in c:
+        c.execute(node, "ANALYZE padded")
+        equal(c.execute(node, "SELECT count(*) FROM padded GROUP BY k::bpchar"), [("800",)])
+    c.execute(1, "DROP TABLE padded")
 
 
 @test

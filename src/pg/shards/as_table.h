@@ -16,6 +16,11 @@ extern void listing_hide_shards(Query *query);
 /* Whether nothing may be hidden from this query. */
 extern bool listing_needs_real_catalogs(Query *query);
 
+/* ---- drops.c ---- */
+
+/* Runs a DROP that may cascade to a sharded table. Returns false, with nothing done, for others. */
+extern bool shard_drops_run_checked(struct UtilityCall *call);
+
 /* ---- own_schema.c ---- */
 
 /* Hide the schema nodedb from a query on pg_namespace, if it excludes the system schemas. */

@@ -95,8 +95,11 @@ static bool may_want_own_schema(Node *node, bool *counts_parameters)
 	if (IsA(node, Query))
 		return query_tree_walker((Query *) node, may_want_own_schema, counts_parameters,
 								 QTW_IGNORE_JOINALIASES | QTW_EXAMINE_RTES_BEFORE);
+	/* Before PostgreSQL 16, the query of a materialized view lists that view without reading it. */
 	if (IsA(node, RangeTblEntry))
-		return table->relid >= FirstNormalObjectId && table->relkind != RELKIND_VIEW;
+		return table->rtekind == RTE_RELATION && table->relid >= FirstNormalObjectId &&
+			   table->relkind != RELKIND_VIEW &&
+			   (table->relkind != RELKIND_MATVIEW || table->inFromCl);
 	if (IsA(node, Param))
 		return *counts_parameters && ((Param *) node)->paramkind == PARAM_EXTERN;
 	return strstr(print_constant(node), "nodedb") != NULL ||
@@ -287,16 +290,18 @@ static bool links_relations(Var *var, const NameSearch *search)
 }
 
 /* Before PostgreSQL 16, only the first entry of its own range table identifies an expanded view. */
-static bool is_view(const RangeTblEntry *subquery)
+static bool is_system_view(const RangeTblEntry *subquery)
 {
 	const List *tables = subquery->subquery->rtable;
 	const RangeTblEntry *first = tables != NIL ? linitial(tables) : NULL;
 
-	return subquery->relkind == RELKIND_VIEW ||
-		   (first != NULL && first->rtekind == RTE_RELATION && first->relkind == RELKIND_VIEW);
+	if (subquery->relkind == RELKIND_VIEW)
+		return subquery->relid < FirstNormalObjectId;
+	return first != NULL && first->rtekind == RTE_RELATION && first->relkind == RELKIND_VIEW &&
+		   first->relid < FirstNormalObjectId;
 }
 
-/* The conditions inside a view are not the user's. */
+/* The conditions inside a system view are not the user's. */
 static bool examine_conditions(Node *node, NameSearch *search)
 {
 	bool was_in_condition = search->is_in_condition;
@@ -312,7 +317,7 @@ static bool examine_conditions(Node *node, NameSearch *search)
 	{
 		const RangeTblEntry *table = (RangeTblEntry *) node;
 
-		if (table->rtekind == RTE_SUBQUERY && !is_view(table))
+		if (table->rtekind == RTE_SUBQUERY && !is_system_view(table))
 			(void) examine_conditions((Node *) table->subquery, search);
 	}
 	else if (IsA(node, Query))

@@ -348,54 +348,6 @@ static bool drops_key_of_shard(const AlterTableStmt *stmt)
 											 get_relation_constraint_oid(relid, cmd->name, true)));
 }
 
-/* ---- DROP SCHEMA and DROP OWNED ---- */
-
-/* Returns a list for each table, with its OID and then those of its shards. */
-static List *list_sharded_tables(void)
-{
-	SysScanDesc scan = catalog_scan_all(PartitionedRelationId);
-	List *tables = NIL;
-	HeapTuple row;
-
-	while ((row = systable_getnext(scan)) != NULL)
-	{
-		Oid relid = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
-		List *shards = shard_tree_possible_shards(relid, named_shards_were_attached(relid));
-
-		if (shards != NIL)
-			tables = lappend(tables, lcons_oid(relid, shards));
-	}
-	catalog_scan_end(scan);
-	return tables;
-}
-
-/* Release 0.6 left the shards behind when their table got another schema or owner. */
-static void drop_without_emptying_tables(UtilityCall *call)
-{
-	List *tables = list_sharded_tables();
-	ListCell *cell;
-
-	utility_next(call);
-	CommandCounterIncrement();
-	foreach (cell, tables)
-	{
-		Oid relid = linitial_oid(lfirst(cell));
-
-		/* Dropping a shard locks its table. Other sessions may be changing the remaining tables. */
-		if (CheckRelationOidLockedByMe(relid, AccessExclusiveLock, false) &&
-			get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
-			list_length(find_inheritance_children(relid, NoLock)) < list_length(lfirst(cell)) - 1)
-			ereport(
-				ERROR,
-				(errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-				 errmsg("cannot drop the shards of table \"%s\" without the table",
-						get_rel_name(relid)),
-				 errdetail("They hold its rows, but have another schema or owner."),
-				 errhint("Use ALTER TABLE to give each shard the schema and owner of its table, or "
-						 "DROP TABLE to discard its rows. pg_partition_tree() lists the shards.")));
-	}
-}
-
 void shard_statements_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
@@ -433,13 +385,8 @@ void shard_statements_utility(UtilityCall *call)
 	{
 		if (IsA(stmt, SecLabelStmt) && shard_dump_restore_label((SecLabelStmt *) stmt))
 			return;
-		if (IsA(stmt, DropOwnedStmt) ||
-			(IsA(stmt, DropStmt) && ((DropStmt *) stmt)->removeType == OBJECT_SCHEMA))
-		{
-			drop_without_emptying_tables(call);
-			return;
-		}
-		if (named_shards_skips_drop(stmt) || own_access_restore(call))
+		if (shard_drops_run_checked(call) || named_shards_skips_drop(stmt) ||
+			own_access_restore(call))
 			return;
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);

@@ -328,6 +328,29 @@ static void refuse_unsupported_shards(void *arg)
 				 errhint("Call nodedb.undistribute_table() first.")));
 }
 
+static void count_sharded_tables(void *count)
+{
+	SysScanDesc scan = catalog_scan_all(PartitionedRelationId);
+	HeapTuple row;
+
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+		*(int *) count +=
+			shard_tree_is_sharded(((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid);
+	catalog_scan_end(scan);
+}
+
+static void warn_of_sharded_tables(void)
+{
+	int count = 0;
+
+	databases_run_in_each(count_sharded_tables, &count, sizeof(count));
+	if (count > 0)
+		ereport(WARNING,
+				(errmsg_plural("%d sharded table becomes a partitioned table",
+							   "%d sharded tables become partitioned tables", count, count),
+				 errdetail("In a partitioned table, ctids repeat and ONLY finds no rows.")));
+}
+
 /* Any other server cannot commit a schema change, so it runs the command as a replica would. */
 static void merge_unsupported_shards(void *arg)
 {
@@ -569,6 +592,7 @@ Datum nodedb_leave_cluster(PG_FUNCTION_ARGS)
 		databases_run_in_each(refuse_unsupported_shards, NULL, 0);
 	foreach (cell, PG_GETARG_BOOL(0) ? NIL : list_local_databases())
 		databases_run(lfirst_oid(cell), refuse_unsupported_local_shards, NULL, 0);
+	warn_of_sharded_tables();
 	if (SyncRepStandbyNames != NULL && SyncRepStandbyNames[0] != '\0')
 		ereport(WARNING, (errmsg("commits will now wait for this server's synchronous standbys"),
 						  errhint("If it has none, reset synchronous_standby_names.")));

@@ -15,12 +15,12 @@
 #include "costs.h"
 #include "filter.h"
 #include "fragment.h"
-#include "init_plans.h"
 #include "large_parameters.h"
 #include "portable.h"
 #include "references.h"
 #include "settings.h"
 #include "split.h"
+#include "subplans.h"
 
 #include "hooks.h"
 #include "placement.h"
@@ -107,6 +107,25 @@ static bool has_grouping_sets_over_lateral(const Query *query)
 	return false;
 }
 
+/* PostgreSQL takes `key::citext` for the key, although equal values then lie in different shards. */
+static bool groups_by_other_equality(const Query *query, const RelOptInfo *table)
+{
+	ListCell *cell;
+
+	foreach (cell, table->part_scheme != NULL ? query->groupClause : NIL)
+	{
+		SortGroupClause *clause = lfirst(cell);
+		Node *value = get_sortgroupclause_expr(clause, query->targetList);
+
+		if (IsA(value, RelabelType) &&
+			exprType((Node *) ((RelabelType *) value)->arg) ==
+				exprType(linitial(table->partexprs[0])) &&
+			!op_in_opfamily(clause->eqop, table->part_scheme->partopfamily[0]))
+			return true;
+	}
+	return false;
+}
+
 /* Each shard would add the INITCOND again. Only PARALLEL SAFE promises that this is harmless. */
 static bool has_initial_state(Node *node, void *unused)
 {
@@ -138,6 +157,7 @@ void pushdown_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOpt
 
 		needs_whole_tables |= is_key_known_at_run_time(root->simple_rel_array[parent]);
 		needs_whole_tables |= has_grouping_sets_over_lateral(root->parse);
+		needs_whole_tables |= groups_by_other_equality(root->parse, root->simple_rel_array[parent]);
 		if (root->parse->hasAggs && (has_initial_state((Node *) root->processed_tlist, NULL) ||
 									 has_initial_state(root->parse->havingQual, NULL)))
 			root->hasNonPartialAggs = true;
@@ -180,7 +200,7 @@ static PlannedStmt *run_planner(Query *query, PlannerCall *call, bool all_scans)
 
 	remote_planner_allows_all_scans = all_scans;
 	plan = planner_next(query, call);
-	init_plans_restore_params(plan);
+	subplans_correct(plan);
 	return plan;
 }
 
