@@ -200,6 +200,8 @@ static const CallWatcher call_watchers[] = {
 	{extension_replay_wants_call, extension_replay_wrap_call},
 	/* Completes a command before an event trigger. */
 	{results_wants_call, results_wrap_call},
+	/* Passes a command's changes of sequences on to the cluster before its triggers use them. */
+	{sequence_wants_call, sequence_wrap_call},
 	/* Leaves a command during a call. */
 	{catalog_guard_wants_call, catalog_guard_wrap_call},
 	/* Replaces a replayed command's failing call with NULL. */

@@ -263,6 +263,8 @@ extern CallWrapper sizes_wrap_call;
 extern CallFilter redirect_wants_call;
 extern CallFilter replayed_code_wants_call;
 extern CallWrapper replayed_code_wrap_call;
+extern CallFilter sequence_wants_call;
+extern CallWrapper sequence_wrap_call;
 extern CallFilter results_wants_call;
 extern CallWrapper results_wrap_call;
 extern CallFilter rights_wants_call;

@@ -914,7 +914,7 @@ def a_command_with_nothing_to_do_changes_nothing_on_its_own(c):
     create, drop = "CREATE TABLE IF NOT EXISTS raced (id int)", "DROP TABLE IF EXISTS raced"
     for command, meanwhile, exists in (
             (drop, create, "t"), (create, drop, "f"),
-            ("ALTER TABLE IF EXISTS raced RENAME TO other", create, "t")):
+            ("ALTER TABLE IF EXISTS raced ENABLE ROW LEVEL SECURITY", create, "t")):
         with Session(c, 1, "SET nodedb.stop_at = 'nothing-to-do'") as session:
             session.start("BEGIN; %s; COMMIT" % command)
             stopped(c, 1, "nothing-to-do", session.pid)
@@ -923,12 +923,48 @@ def a_command_with_nothing_to_do_changes_nothing_on_its_own(c):
             release(c, 1, "nothing-to-do")
             equal(session.end(), "40001", command)
         everywhere(c, "SELECT count(*) = 1 FROM pg_tables WHERE tablename = 'raced'", exists)
+    fails("42704", c.execute, 1, "CREATE FOREIGN TABLE raced_too () SERVER absent")
+
+
+@test
+def a_local_namesake_does_not_split_a_conditional_command(c):
+    migrate(c, "CREATE TABLE scratch (a int) USING heap; CREATE INDEX taken ON scratch (a)",
+            "CREATE TABLE skipped (a int); CREATE UNIQUE INDEX IF NOT EXISTS taken ON skipped (a)",
+            "DROP TABLE scratch",
+            "SET nodedb.replicate_ddl = off; CREATE SCHEMA mine",
+            "CREATE FUNCTION mine() RETURNS int RETURN 1",
+            "RESET nodedb.replicate_ddl; CREATE SCHEMA IF NOT EXISTS mine",
+            "CREATE OR REPLACE FUNCTION mine() RETURNS int RETURN 2",
+            "DROP SCHEMA mine; DROP FUNCTION mine")
+    everywhere(c, "SELECT (to_regclass('taken'), to_regnamespace('mine'), to_regproc('mine'))",
+               "(,,)")
+
+
+@test
+def a_partition_in_create_schema_waits_for_the_writers_of_its_parent(c):
+    migrate(c, "CREATE TABLE routed (a int) PARTITION BY LIST (a)",
+            "CREATE TABLE routed_rest PARTITION OF routed DEFAULT")
+    with c.connect(2) as writer, Session(c, 1) as session:
+        writer.execute("BEGIN; INSERT INTO routed VALUES (5)")
+        session.start("CREATE SCHEMA parts"
+                      " CREATE TABLE five PARTITION OF public.routed FOR VALUES IN (5)")
+        poll("the wait", lambda: local(c, 2, "SELECT pid FROM pg_locks WHERE NOT granted"))
+        writer.execute("COMMIT")
+        equal(session.end(), "23514")
+    everywhere(c, "SELECT count(*) FROM routed WHERE a = 5", "1")
+
+
+@test
+def a_view_may_be_named_like_a_catalog(c):
+    migrate(c, "CREATE MATERIALIZED VIEW pg_am AS SELECT 1 AS n")
+    everywhere(c, "TABLE public.pg_am", "1")
+    migrate(c, "DROP MATERIALIZED VIEW public.pg_am")
 
 
 @test
 def planning_does_not_change_the_columns_of_a_new_relation(c):
-    query = "SELECT coalesce(NULL, short) AS x FROM sized"
-    migrate(c, "CREATE TABLE sized AS SELECT 'a'::varchar(5) AS short",
+    query = "SELECT coalesce(NULL, short) AS x FROM brief"
+    migrate(c, "CREATE TABLE brief AS SELECT 'a'::varchar(5) AS short",
             "CREATE TABLE planned AS " + query, "CREATE MATERIALIZED VIEW planned_view AS " + query,
             "PREPARE p AS " + query, "CREATE TABLE executed AS EXECUTE p")
     for name in "planned", "planned_view", "executed":
@@ -941,6 +977,7 @@ def explain_creates_no_table_on_one_node(c):
     with c.connect(1) as session:
         session.execute("PREPARE p AS SELECT 1 a INTO explained UNION SELECT 2")
         fails("0A000", session.execute, "EXPLAIN ANALYZE EXECUTE p")
+        fails("0A000", session.execute, "EXPLAIN ANALYZE CREATE TEMP TABLE outer_one AS EXECUTE p")
         session.execute("EXPLAIN EXECUTE p; EXECUTE p")
         session.execute("PREPARE q AS SELECT 1 a INTO TEMP mine; EXPLAIN ANALYZE EXECUTE q")
     everywhere(c, "SELECT count(*) FROM explained", "2")

@@ -162,4 +162,15 @@ def an_end_trigger_refreshes_a_new_view(c):
         expect(c, "m", "(1)")
 
 
+@test
+def an_end_trigger_draws_from_the_changed_sequence(c):
+    with trigger(c, "ddl_command_end", "INSERT INTO u DEFAULT VALUES", "CREATE TABLE u (id serial)",
+                 "INSERT INTO u DEFAULT VALUES", tags="'ALTER SEQUENCE'"):
+        c.execute(2, "ALTER SEQUENCE u_id_seq RENAME TO renamed")
+        c.execute(3, "INSERT INTO u DEFAULT VALUES")
+        c.execute(2, "ALTER SEQUENCE renamed RESTART WITH 7")
+        c.execute(1, "INSERT INTO u DEFAULT VALUES")
+    expect(c, "u", "(1) (2) (3) (7) (8)")
+
+
 main()

@@ -147,19 +147,19 @@ def results_are_those_of_postgresql(c):
 
 @test
 def triggers_see_the_restart_where_postgresql_makes_it(c):
-    make(c, """CREATE TABLE seeded (id serial PRIMARY KEY); CREATE TABLE drawn (id bigint);
+    make(c, """CREATE TABLE seeded (id serial PRIMARY KEY); CREATE TABLE taken (id bigint);
         CREATE FUNCTION seed() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
             BEGIN
                 IF TG_NARGS > 0 THEN INSERT INTO seeded DEFAULT VALUES; RAISE 'undo'; END IF;
             EXCEPTION WHEN raise_exception THEN RETURN NULL; END;
-            INSERT INTO seeded DEFAULT VALUES; INSERT INTO drawn VALUES (lastval());
+            INSERT INTO seeded DEFAULT VALUES; INSERT INTO taken VALUES (lastval());
             RETURN NULL; END$$;
         CREATE TRIGGER early BEFORE TRUNCATE ON seeded EXECUTE FUNCTION seed();
         CREATE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed()""",
          "INSERT INTO seeded SELECT FROM generate_series(1, 50)")
     c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
     equal(c.value(3, "INSERT INTO seeded DEFAULT VALUES RETURNING id"), "2")
-    same_rows(c, "SELECT id FROM drawn ORDER BY 1", [("1",), ("51",)])
+    same_rows(c, "SELECT id FROM taken ORDER BY 1", [("1",), ("51",)])
     make(c, "DROP TRIGGER early ON seeded",
          "CREATE OR REPLACE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed('undo')")
     c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
@@ -167,12 +167,22 @@ def triggers_see_the_restart_where_postgresql_makes_it(c):
 
 
 @test
+def a_transaction_draws_from_a_sequence_that_it_has_only_locked(c):
+    for number, command in enumerate(("ALTER SEQUENCE {}_id_seq OWNER TO CURRENT_USER",
+                                      "ALTER TABLE {} SET SCHEMA public")):
+        table = "locked%d" % number
+        make(c, "CREATE TABLE %s (id serial)" % table)
+        c.execute(2, "%s; INSERT INTO %s DEFAULT VALUES" % (command.format(table), table))
+        equal(c.value(3, "INSERT INTO %s DEFAULT VALUES RETURNING id" % table), "2")
+
+
+@test
 def a_truncation_ends_the_rechecks_of_a_deferrable_key(c):
-    make(c, "CREATE TABLE swapped (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)")
-    c.execute(1, """CREATE TABLE beside (); TRUNCATE swapped;
-                    INSERT INTO swapped SELECT g, g FROM generate_series(1, 3) g;
-                    UPDATE swapped SET place = place + 1; TRUNCATE swapped""")
-    same_rows(c, "TABLE swapped", [])
+    make(c, "CREATE TABLE shifted (id int PRIMARY KEY, place int UNIQUE DEFERRABLE)")
+    c.execute(1, """CREATE TABLE nearby (); TRUNCATE shifted;
+                    INSERT INTO shifted SELECT g, g FROM generate_series(1, 3) g;
+                    UPDATE shifted SET place = place + 1; TRUNCATE shifted""")
+    same_rows(c, "TABLE shifted", [])
 
 
 @test

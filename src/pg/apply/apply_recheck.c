@@ -34,19 +34,16 @@ void apply_recheck_add(ApplyRechecks *rechecks, Relation rel, ItemPointer tid, O
 	if (rechecks->n == rechecks->cap)
 	{
 		rechecks->cap = Max(64, rechecks->cap * 2);
-		rechecks->items =
-			rechecks->items == NULL
-				? MemoryContextAllocHuge(rechecks->cx, rechecks->cap * sizeof(ApplyRecheck))
-				: repalloc_huge(rechecks->items, rechecks->cap * sizeof(ApplyRecheck));
+		rechecks->items = rechecks->items == NULL ? MemoryContextAllocHuge(rechecks->cx, rechecks->cap * sizeof(ApplyRecheck)) :
+			repalloc_huge(rechecks->items, rechecks->cap * sizeof(ApplyRecheck));
 	}
-	rechecks->items[rechecks->n++] =
-		(ApplyRecheck){.index = index, .file = rel->rd_locator.relNumber, .tid = *tid};
+	rechecks->items[rechecks->n++] = (ApplyRecheck) {.index = index, .file = rel->rd_locator.relNumber, .tid = *tid};
 }
 
 void apply_recheck_forget(ApplyRechecks *rechecks, Oid relid)
 {
 	FormData_pg_class form;
-	int64 kept = 0;
+	int64		kept = 0;
 
 	if (rechecks->n == 0 || !nodedb_pg_class(relid, &form))
 		return;
@@ -56,19 +53,18 @@ void apply_recheck_forget(ApplyRechecks *rechecks, Oid relid)
 	rechecks->n = kept;
 }
 
-static void recheck_row(Relation rel, Relation index, IndexInfo *info, EState *estate,
-						TupleTableSlot *slot, const ApplyRecheck *item)
+static void recheck_row(Relation rel, Relation index, IndexInfo *info, EState *estate, TupleTableSlot *slot, const ApplyRecheck *item)
 {
 	IndexFetchTableData *fetch = table_index_fetch_begin(rel);
 	ItemPointerData at = item->tid;
-	bool again = false;
-	bool alive = table_index_fetch_tuple(fetch, &at, SnapshotSelf, slot, &again, NULL);
+	bool		again = false;
+	bool		alive = table_index_fetch_tuple(fetch, &at, SnapshotSelf, slot, &again, NULL);
 
 	/* A later record of the entry may have removed or replaced the row: its new version was noted by itself if there was need. */
 	if (alive)
 	{
-		Datum values[INDEX_MAX_KEYS];
-		bool nulls[INDEX_MAX_KEYS];
+		Datum		values[INDEX_MAX_KEYS];
+		bool		nulls[INDEX_MAX_KEYS];
 		GetPerTupleExprContext(estate)->ecxt_scantuple = slot;
 		FormIndexDatum(info, slot, estate, values, nulls);
 		/* The index entry names the root of a HOT chain, an exclusion constraint compares with the row itself. */
@@ -89,21 +85,20 @@ static void recheck_row(Relation rel, Relation index, IndexInfo *info, EState *e
 /* Consecutive rechecks in one index. */
 typedef struct RecheckRun
 {
-	Relation rel;
-	Relation index;
+	Relation	rel;
+	Relation	index;
 	const ApplyRecheck *items;
-	int64 count;
-	int sqlerrcode;
-	char *message;
+	int64		count;
+	int			sqlerrcode;
+	char	   *message;
 } RecheckRun;
 
 static void recheck_rows(void *arg)
 {
 	const RecheckRun *run = arg;
-	Rights as = OidIsValid(held_rows_loading) ? index_notes_become_owner(run->rel, run->index)
-											  : apply_as_writer(run->rel);
-	IndexInfo *info = BuildIndexInfo(run->index);
-	EState *estate = CreateExecutorState();
+	Rights		as = OidIsValid(held_rows_loading) ? index_notes_become_owner(run->rel, run->index) : apply_as_writer(run->rel);
+	IndexInfo  *info = BuildIndexInfo(run->index);
+	EState	   *estate = CreateExecutorState();
 	TupleTableSlot *slot = table_slot_create(run->rel, NULL);
 
 	for (int64 i = 0; i < run->count; i++)
@@ -127,8 +122,7 @@ static bool note_error(void *arg, const ErrorData *error)
 	run->message = pstrdup(error->message);
 	apply_writer_was_caught();
 	/* Before its commit, any other error refuses a schema change. */
-	return apply_prepares ? is_violation(error->sqlerrcode)
-						  : apply_index_error_lasts(error->sqlerrcode);
+	return apply_prepares ? is_violation(error->sqlerrcode) : apply_index_error_lasts(error->sqlerrcode);
 }
 
 static void recheck_carefully(RecheckRun *run)
@@ -145,24 +139,22 @@ static void recheck_carefully(RecheckRun *run)
 	aside_list_request_comparison();
 	ereport(WARNING,
 			(errmsg("nodedb: committed rows violate deferrable constraint %s",
-					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(run->index)),
-											   RelationGetRelationName(run->index))),
+					quote_qualified_identifier(get_namespace_name(RelationGetNamespace(run->index)), RelationGetRelationName(run->index))),
 			 errdetail("The rows are stored, and the nodes will compare their tables."),
-			 errhint("If nodedb.differences stays empty, the writer has skipped the check, as "
-					 "session_replication_role = replica does.")));
+			 errhint("If nodedb.differences stays empty, the writer has skipped the check, as session_replication_role = replica does.")));
 }
 
 /* The run of items from `from` on that are of one index; returns its end. */
 static int64 recheck_run(ApplyRechecks *rechecks, int64 from)
 {
-	Oid oid = rechecks->items[from].index;
-	Oid relid = IndexGetRelation(oid, true);
-	RecheckRun run = {.items = &rechecks->items[from]};
+	Oid			oid = rechecks->items[from].index;
+	Oid			relid = IndexGetRelation(oid, true);
+	RecheckRun	run = {.items = &rechecks->items[from]};
 
 	while (from + run.count < rechecks->n && run.items[run.count].index == oid)
 		run.count++;
 	if (!OidIsValid(relid))
-		return from + run.count; /* dropped by the entry itself */
+		return from + run.count;	/* dropped by the entry itself */
 	run.rel = table_open(relid, RowExclusiveLock);
 	run.index = index_open(oid, RowExclusiveLock);
 	/* An index that is being rebuilt is checked, because the sessions may resume their writes at any moment. */
@@ -182,8 +174,7 @@ static int64 recheck_run(ApplyRechecks *rechecks, int64 from)
 
 void apply_recheck(ApplyRechecks *rechecks)
 {
-	MemoryContext work =
-		AllocSetContextCreate(CurrentMemoryContext, "nodedb apply recheck", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext work = AllocSetContextCreate(CurrentMemoryContext, "nodedb apply recheck", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext caller = MemoryContextSwitchTo(work);
 
 	for (int64 i = 0; i < rechecks->n;)

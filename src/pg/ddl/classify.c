@@ -393,20 +393,12 @@ add_referenced(DdlCommand *c, Node *element)
 		}
 }
 
-/* For a new table whose scope is known. */
+/* The parents, templates and referenced tables of a new replicated table. */
 static void
-add_linked_tables(DdlCommand *c, CreateStmt *stmt)
+add_links(DdlCommand *c, CreateStmt *stmt)
 {
 	ListCell   *lc;
 
-	if (c->scope != DDL_CLUSTER)
-	{
-		foreach(lc, stmt->inhRelations)
-			check_parent(lfirst_node(RangeVar, lc), DDL_NODE);
-		return;
-	}
-	if (exists_already(c, stmt->relation, stmt->if_not_exists))
-		return;
 	foreach(lc, stmt->inhRelations)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
@@ -422,6 +414,30 @@ add_linked_tables(DdlCommand *c, CreateStmt *stmt)
 	}
 	foreach(lc, stmt->constraints)
 		add_referenced(c, lfirst(lc));
+}
+
+/* For a new table whose scope is known. */
+static void
+add_linked_tables(DdlCommand *c, CreateStmt *stmt)
+{
+	ListCell   *lc;
+
+	if (c->scope != DDL_CLUSTER)
+		foreach(lc, stmt->inhRelations)
+			check_parent(lfirst_node(RangeVar, lc), DDL_NODE);
+	else if (!exists_already(c, stmt->relation, stmt->if_not_exists))
+		add_links(c, stmt);
+}
+
+static void
+classify_create_schema(DdlCommand *c)
+{
+	ListCell   *lc;
+
+	c->scope = DDL_CLUSTER;
+	foreach(lc, castNode(CreateSchemaStmt, c->stmt)->schemaElts)
+		if (IsA(lfirst(lc), CreateStmt) && nodedb_replicate_ddl)
+			add_links(c, lfirst(lc));
 }
 
 static void
@@ -643,10 +659,15 @@ static void
 classify_index(DdlCommand *c)
 {
 	IndexStmt  *stmt = castNode(IndexStmt, c->stmt);
+	Oid			namesake = InvalidOid;
 
-	if (!add_range(c, stmt->relation))
-		return;
-	by_found(c);
+	if (stmt->if_not_exists && stmt->idxname != NULL)
+		namesake = get_relname_relid(stmt->idxname, get_rel_namespace(RangeVarGetRelid(stmt->relation, NoLock, true)));
+	/* This node is going to skip the command, and the others lack the reason. */
+	if (ddl_relation_scope(namesake) == DDL_NODE)
+		c->retry_fresh = true;
+	else if (add_range(c, stmt->relation))
+		by_found(c);
 }
 
 static void
@@ -990,7 +1011,7 @@ classify_grant(DdlCommand *c)
 		else if (OidIsValid(relid = RangeVarGetRelid((RangeVar *) object, NoLock, true)))
 		{
 			/* This locks no table. Each node has its own rows in a system catalog, but the same privileges on it. */
-			found(c, IsCatalogRelationOid(relid) ? DDL_CLUSTER : ddl_relation_scope(relid));
+			found(c, relid < FirstNormalObjectId ? DDL_CLUSTER : ddl_relation_scope(relid));
 			add_named(c, RelationRelationId, relid);
 		}
 		else
@@ -1117,7 +1138,7 @@ static const struct
 	{T_CreateTableAsStmt, classify_ctas},
 	{T_ViewStmt, classify_view},
 	{T_CreateSeqStmt, classify_sequence},
-	{T_CreateSchemaStmt, classify_cluster},
+	{T_CreateSchemaStmt, classify_create_schema},
 	{T_CreateFunctionStmt, classify_new_object},
 	{T_AlterTableStmt, classify_alter_table},
 	{T_IndexStmt, classify_index},

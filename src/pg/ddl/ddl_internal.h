@@ -239,6 +239,8 @@ extern void ddl_touched_end(DdlCommand *outer);
 extern DdlCommand *ddl_running_command(void);
 /* After it ran: keys of new names, refusal of what depends on local objects, the record of generated names, labels. */
 extern void ddl_touched_finish(DdlCommand *c);
+/* After a command that was not replicated because it had nothing to do. Raises 40001 if it has done something. */
+extern void ddl_touched_expect_nothing(DdlCommand *c);
 
 /* ---- record.c: the bytes of an 'X' record ---- */
 typedef enum DdlRecordKind

@@ -307,6 +307,8 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	not_valid_validate(c->stmt);
 	ddl_lock_as_taken(c);
 	extension_rows_ship(c);
+	if (IsA(c->stmt, CreateSchemaStmt) && c->created == NIL)
+		(void) ddl_schemas_create((CreateSchemaStmt *) c->stmt);	/* IF NOT EXISTS may have found a node-local one */
 	ddl_touched_finish(c);
 	confined_note_command(c);
 	index_digest_record(c);
@@ -443,8 +445,11 @@ creates_from_query(Node *stmt)
 
 		return prepared != NULL && creates_from_query(prepared->stmt);
 	}
+	if (IsA(stmt, Query))
+		return ((Query *) stmt)->utilityStmt != NULL && creates_from_query(((Query *) stmt)->utilityStmt);
 	if (IsA(stmt, CreateTableAsStmt))
-		return ((CreateTableAsStmt *) stmt)->objtype == OBJECT_MATVIEW || is_replicated_target(((CreateTableAsStmt *) stmt)->into);
+		return ((CreateTableAsStmt *) stmt)->objtype == OBJECT_MATVIEW || is_replicated_target(((CreateTableAsStmt *) stmt)->into) ||
+			creates_from_query(((CreateTableAsStmt *) stmt)->query);
 	if (IsA(stmt, SelectStmt) && ((SelectStmt *) stmt)->op != SETOP_NONE)
 		return creates_from_query((Node *) ((SelectStmt *) stmt)->larg);
 	return IsA(stmt, SelectStmt) && is_replicated_target(((SelectStmt *) stmt)->intoClause);
@@ -453,14 +458,13 @@ creates_from_query(Node *stmt)
 static void
 refuse_explained_ctas(ExplainStmt *stmt)
 {
-	Query	   *query = (Query *) stmt->query;
 	bool		analyze = false;
 	ListCell   *lc;
 
 	foreach(lc, stmt->options)
 		if (strcmp(lfirst_node(DefElem, lc)->defname, "analyze") == 0)
 			analyze = defGetBoolean(lfirst_node(DefElem, lc));
-	if (analyze && IsA(query, Query) && query->commandType == CMD_UTILITY && creates_from_query(query->utilityStmt))
+	if (analyze && IsA(stmt->query, Query) && creates_from_query(stmt->query))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 				 errmsg("EXPLAIN ANALYZE is not supported for a command that creates a replicated table"),
@@ -538,6 +542,7 @@ run_schema_command(void *arg)
 	UtilityCall *call = arg;
 	DdlCommand *c;
 	DdlCommand *outer;
+	bool		has_nothing_to_do;
 
 	if (ddl_is_concurrent_build(call->pstmt->utilityStmt))
 	{
@@ -573,9 +578,10 @@ run_schema_command(void *arg)
 	}
 	if (c->scope == DDL_PASS)
 		note_others(c->stmt);
-	if (c->scope == DDL_PASS && c->retry_fresh)
+	has_nothing_to_do = c->scope == DDL_PASS && c->retry_fresh && nodedb_replicate_ddl;
+	if (has_nothing_to_do)
 		STOP_EVENT("nothing-to-do");
-	outer = ddl_touched_begin(c->scope != DDL_PASS || (c->retry_fresh && nodedb_replicate_ddl) ? c : NULL);
+	outer = ddl_touched_begin(c->scope != DDL_PASS || has_nothing_to_do ? c : NULL);
 	PG_TRY();
 	{
 		if (c->scope == DDL_PASS && IsA(c->stmt, LockStmt))
@@ -596,6 +602,8 @@ run_schema_command(void *arg)
 		ddl_touched_end(outer);
 	}
 	PG_END_TRY();
+	if (has_nothing_to_do)
+		ddl_touched_expect_nothing(c);
 }
 
 static void

@@ -21,6 +21,7 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "commands/matview.h"
+#include "nodes/makefuncs.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -104,8 +105,12 @@ void
 ddl_matview_finish(Node *stmt)
 {
 	RangeVar   *name = IsA(stmt, RefreshMatViewStmt) ? ((RefreshMatViewStmt *) stmt)->relation : castNode(CreateTableAsStmt, stmt)->into->rel;
-	Relation	rel = table_openrv(name, AccessExclusiveLock);
+	Relation	rel;
 
+	/* The search path may find a system catalog of that name first. */
+	if (IsA(stmt, CreateTableAsStmt))
+		name = makeRangeVar(get_namespace_name(RangeVarGetCreationNamespace(name)), name->relname, -1);
+	rel = table_openrv(name, AccessExclusiveLock);
 	SetMatViewPopulatedState(rel, true);
 	table_close(rel, NoLock);
 }

@@ -35,12 +35,14 @@
 #include "catalog/dependency.h"
 #include "catalog/index.h"
 #include "catalog/indexing.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_largeobject.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_rewrite.h"
 #include "catalog/pg_trigger.h"
@@ -108,18 +110,6 @@ check_local_index_drop(Oid index, int flags)
 				 errhint("Set nodedb.replicate_ddl = on.")));
 }
 
-/* Such a command holds no lock, so another node's change can arrive between its classification and its run. An event trigger may write large objects. */
-static void
-refuse_unexpected_change(Oid classid)
-{
-	if (classid != LargeObjectRelationId)
-		ereport(ERROR,
-				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-				 errmsg("could not serialize access due to a concurrent schema change"),
-				 errdetail("An object that %s names has just been created or dropped.", CreateCommandName(current->stmt)),
-				 errhint("The transaction might succeed if retried.")));
-}
-
 void
 ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
@@ -130,7 +120,7 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 	if (access == OAT_POST_CREATE && (apply_active || ddl_is_running()) && !creating_extension)
 	{
 		ddl_mark_replicated(&(ObjectAddress) {classid, objid, 0});
-		if (classid == TriggerRelationId || classid == RewriteRelationId)	/* it may replace a local one */
+		if (classid == TriggerRelationId || classid == RewriteRelationId || classid == ProcedureRelationId)	/* it may replace a local one */
 			ddl_unmark_local(&(ObjectAddress) {classid, objid, 0});
 	}
 	if (classid == RelationRelationId && subid == 0)
@@ -139,8 +129,9 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		event_triggers_check_function(objid);
 	if (current == NULL || access == OAT_NAMESPACE_SEARCH || access == OAT_FUNCTION_EXECUTE)
 		return;
-	if (current->scope == DDL_PASS)
-		refuse_unexpected_change(classid);
+	if (access == OAT_DROP && current->scope == DDL_NODE && nodedb_replicate_ddl && !apply_active && classid == RelationRelationId &&
+		!(((ObjectAccessDrop *) arg)->dropflags & PERFORM_DELETION_INTERNAL) && nodedb_relid_is_distributed(objid))
+		ddl_refuse_mixed(get_rel_name(objid));
 	if (access == OAT_DROP && classid == RelationRelationId && !nodedb_replicate_ddl && !apply_active)
 		check_local_index_drop(objid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE)
@@ -194,6 +185,36 @@ ddl_running_command(void)
 }
 
 /* ---- when the command is done ---- */
+
+/* An event trigger's queries can change large objects, and create the temporary schema. */
+static bool
+has_touched_objects(const DdlCommand *c)
+{
+	ListCell   *lc;
+
+	foreach(lc, list_concat(list_concat_copy(c->created, c->altered), c->dropped))
+	{
+		ObjectAddress *object = lfirst(lc);
+
+		if (object->classId != LargeObjectRelationId && !(object->classId == NamespaceRelationId && isTempOrTempToastNamespace(object->objectId)))
+			return true;
+	}
+	return false;
+}
+
+/* Such a command holds no lock, so another node's change can arrive between its classification and its run. Some changes call no hook. */
+void
+ddl_touched_expect_nothing(DdlCommand *c)
+{
+	if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		ddl_classify(c);
+	if (c->scope == DDL_CLUSTER || has_touched_objects(c))
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access due to a concurrent schema change"),
+				 errdetail("An object that %s names has just been created or dropped.", CreateCommandName(c->stmt)),
+				 errhint("The transaction might succeed if retried.")));
+}
 
 pg_noreturn static void
 refuse_dependency(const ObjectAddress *object, const ObjectAddress *on)

@@ -9,7 +9,6 @@
  */
 #include "script_values.h"
 #include "sequence_internal.h"
-#include "truncation.h"
 
 #include "shmem.h"
 #include "state/member/damage.h"
@@ -132,8 +131,13 @@ replicated_after_changes(Oid sequence)
 	SequenceInfo *info;
 
 	LockRelationOid(sequence, RowExclusiveLock);
-	truncation_before_use(sequence);
 	info = replicated(sequence);
+	/* A command can lock the sequence without changing it, and then causes no invalidation. */
+	if (info != NULL && !info->mine && CheckRelationOidLockedByMe(sequence, ShareRowExclusiveLock, true))
+	{
+		info->valid = false;
+		info = replicated(sequence);
+	}
 	sequence_was_replicated |= info != NULL;
 	if (info != NULL)
 		UnlockRelationOid(sequence, RowExclusiveLock);

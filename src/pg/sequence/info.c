@@ -5,7 +5,7 @@
  *
  * Invariants:
  * 1. `mine` is true whenever this transaction may hold the lock of the sequence's row in nodedb.sequences: every command that changes that row also
- *    changes pg_class, pg_sequence or, for a renamed schema, pg_namespace. A session whose own lock is in the way must not wait for the worker.
+ *    locks the sequence or changes pg_sequence or, for a renamed schema, pg_namespace. A session whose own lock is in the way must not wait for the worker.
  * 2. An invalidation marks, and never moves, an entry.
  * 3. A change of privileges does not set `mine`, because a rollback would then undo nextval(). It does not block the worker.
  */
@@ -109,7 +109,7 @@ look_up(SequenceInfo *info)
 		return false;
 	class = (Form_pg_class) GETSTRUCT(tuple);
 	is_sequence = class->relkind == RELKIND_SEQUENCE;
-	info->mine = is_mine(tuple) && CheckRelationOidLockedByMe(info->oid, ShareRowExclusiveLock, true);
+	info->mine = CheckRelationOidLockedByMe(info->oid, ShareRowExclusiveLock, true);
 	info->replicated = class->relpersistence == RELPERSISTENCE_PERMANENT;
 	strlcpy(info->name, NameStr(class->relname), NAMEDATALEN);
 	namespace = class->relnamespace;

@@ -265,16 +265,6 @@ row_local_position(const SequenceInfo *info, int64 *value, bool *called)
 }
 
 void
-row_place_at_local(const SequenceInfo *info)
-{
-	int64		value;
-	bool		called;
-
-	row_local_position(info, &value, &called);
-	row_place(info, value, called);
-}
-
-void
 row_new_generation(const SequenceInfo *info)
 {
 	Rights		caller;

@@ -219,8 +219,6 @@ extern bool row_position(const char *schema, const char *name, SequencePosition 
 extern void row_set_local(Oid sequence, SequencePosition position);
 /* setval() and RESTART: the next value is `value`, or the one behind it when called. */
 extern void row_place(const SequenceInfo *info, int64 value, bool called);
-/* Move the cluster's sequence to where a command has put the local one. */
-extern void row_place_at_local(const SequenceInfo *info);
 /* Where the local sequence stands, as the current transaction sees it. */
 extern void row_local_position(const SequenceInfo *info, int64 *value, bool *called);
 /* Leases on every node end; the position stays. */

@@ -7,10 +7,10 @@
  * Invariants:
  * 1. Nothing is done on replicas (the rows travel by themselves), nor with nodedb.replicate_ddl off: an object that is made by hand on
  *    every node, one after the other, must not set back the others.
- * 2. What the object access hook notes is worked off when the innermost command around it is over; a command that fails takes its notes with it.
+ * 2. What the object access hook notes is worked off when the innermost command around it has done its work, which is before any trigger that follows
+ *    that work. A command that fails takes its notes with it.
  */
 #include "sequence_internal.h"
-#include "truncation.h"
 
 #include "hooks.h"
 #include "shmem.h"
@@ -22,7 +22,9 @@
 #include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_namespace.h"
+#include "commands/event_trigger.h"
 #include "commands/tablecmds.h"
+#include "commands/trigger.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "tcop/cmdtag.h"
@@ -33,7 +35,8 @@ typedef enum NoteKind
 {
 	NOTE_DROPPED,
 	NOTE_ALTERED,				/* a sequence: is its name another one? */
-	NOTE_SCHEMA_ALTERED
+	NOTE_SCHEMA_ALTERED,
+	NOTE_TRUNCATED				/* a table, RESTART IDENTITY */
 } NoteKind;
 
 typedef struct Note
@@ -48,6 +51,7 @@ typedef struct Note
 static List *notes = NIL;		/* in TopTransactionContext */
 static bool noting = false;
 static bool restarting = false;
+static Node *unfinished = NULL;	/* the statement, until finish() has seen it */
 
 /* ---- what commands touch ---- */
 
@@ -117,10 +121,35 @@ sequence_object_access(ObjectAccessType access, Oid class, Oid object, int sub, 
 	else if (access == OAT_POST_ALTER && class == NamespaceRelationId)
 		note_schema(object);
 	else if (access == OAT_TRUNCATE && noting && restarting)
-		truncation_note_table(object);
+		note(NOTE_TRUNCATED, object, "", "");
 }
 
 /* ---- what follows ---- */
+
+/* The cluster's sequence stands where the command has put the local one. */
+static void
+place_where_local(const SequenceInfo *info)
+{
+	int64		value;
+	bool		called;
+
+	row_local_position(info, &value, &called);
+	row_place(info, value, called);
+}
+
+static void
+finish_truncated(Oid table)
+{
+	ListCell   *lc;
+
+	foreach(lc, getOwnedSequences(table))
+	{
+		SequenceInfo *info = info_get(lfirst_oid(lc));
+
+		if (info != NULL && info->replicated)
+			place_where_local(info);
+	}
+}
 
 static void
 finish_note(const Note *n)
@@ -145,6 +174,9 @@ finish_note(const Note *n)
 			schema = get_namespace_name(n->oid);
 			if (schema != NULL && strcmp(schema, n->schema) != 0)
 				row_rename_schema(n->schema, schema);
+			break;
+		case NOTE_TRUNCATED:
+			finish_truncated(n->oid);
 			break;
 	}
 }
@@ -228,19 +260,23 @@ finish_alter(AlterSeqStmt *stmt)
 	if (!noting)
 		return;
 	if (has_option(stmt->options, "restart", false))
-		row_place_at_local(info);
+		place_where_local(info);
 	else
 		row_new_generation(info);
 }
 
 static void
-finish(Node *stmt)
+finish(void)
 {
+	Node	   *stmt = unfinished;
+	List	   *noted = notes;
 	ListCell   *lc;
 
-	if (notes != NIL || IsA(stmt, AlterSeqStmt) || IsA(stmt, CreateSeqStmt))
+	unfinished = NULL;
+	notes = NIL;
+	if (noted != NIL || IsA(stmt, AlterSeqStmt) || IsA(stmt, CreateSeqStmt))
 		CommandCounterIncrement();
-	foreach(lc, notes)
+	foreach(lc, noted)
 		finish_note(lfirst(lc));
 	if (IsA(stmt, CreateSeqStmt))
 		finish_create((CreateSeqStmt *) stmt);
@@ -260,6 +296,34 @@ sequence_was_used_alone(Oid sequence)
 
 	if (info != NULL && info->replicated)
 		(void) row_adopt(info);
+}
+
+/* ---- triggers that may draw from a sequence which the command has just changed ---- */
+
+bool
+sequence_wants_call(Oid function)
+{
+	return unfinished != NULL && (notes != NIL || IsA(unfinished, AlterSeqStmt)) &&
+		(get_func_rettype(function) == EVENT_TRIGGEROID || (restarting && get_func_rettype(function) == TRIGGEROID));
+}
+
+static bool
+follows_work_of_command(FunctionCallInfo fcinfo)
+{
+	const TriggerData *trigger = (TriggerData *) fcinfo->context;
+	const EventTriggerData *event = (EventTriggerData *) fcinfo->context;
+
+	if (CALLED_AS_TRIGGER(fcinfo))
+		return TRIGGER_FIRED_BY_TRUNCATE(trigger->tg_event) && TRIGGER_FIRED_AFTER(trigger->tg_event);
+	return CALLED_AS_EVENT_TRIGGER(fcinfo) && (strcmp(event->event, "sql_drop") == 0 || strcmp(event->event, "ddl_command_end") == 0);
+}
+
+Datum
+sequence_wrap_call(WatchedCall *call)
+{
+	if (unfinished != NULL && follows_work_of_command(call->fcinfo) && sequence_wants_call(call->function))
+		finish();
+	return function_calls_continue(call);
 }
 
 /* ---- the hook ---- */
@@ -294,9 +358,10 @@ run_noted(UtilityCall *call)
 	List	   *outer_notes = notes;
 	bool		outer_noting = noting;
 	bool		outer_restarting = restarting;
-	int			outer_restarts = truncation_count();
+	Node	   *outer_unfinished = unfinished;
 
 	notes = NIL;
+	unfinished = pstmt->utilityStmt;
 	noting = nodedb_replicate_ddl && pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING && OidIsValid(row_table());
 	restarting = IsA(pstmt->utilityStmt, TruncateStmt) && ((TruncateStmt *) pstmt->utilityStmt)->restart_seqs;
 	ordered_enter_statement();
@@ -308,17 +373,15 @@ run_noted(UtilityCall *call)
 			info_note_schema_rename();
 		run(call);
 		/* CALL and DO may have ended the transaction; commands that concern sequences do not. */
-		if (IsTransactionState())
-			finish(pstmt->utilityStmt);
-		if (restarting)
-			truncation_finish(outer_restarts);
+		if (IsTransactionState() && unfinished != NULL)
+			finish();
 	}
 	PG_FINALLY();
 	{
 		notes = outer_notes;
 		noting = outer_noting;
 		restarting = outer_restarting;
-		truncation_forget(outer_restarts);
+		unfinished = outer_unfinished;
 		ordered_leave_statement();
 	}
 	PG_END_TRY();
