@@ -8,6 +8,7 @@ import subprocess
 import threading
 
 from harness import Error, equal, fixture, long_test, main, need_mounts, poll, setup, test
+from cluster import BIN
 import replicas
 from scenario import (SECONDS, Session, at_event, local, make, rebuild_from_copy, release,
                       stop_applier, stopped)
@@ -205,7 +206,7 @@ def a_dump_during_a_move_hides_the_shards(c):
     leaving, _, target = next_move(c)
     with moving(c, leaving, target, "move-loaded"):
         run_until_loading(c, target, "move-loaded", "last")
-        dump = subprocess.run(["pg_dump", "--schema-only", c.dsn(target)], text=True,
+        dump = subprocess.run([BIN + "/pg_dump", "--schema-only", c.dsn(target)], text=True,
                               capture_output=True, check=True).stdout
         assert "CREATE TABLE public.spread " in dump and "PARTITION" not in dump, dump
     make(c, "DROP TABLE spread, last")

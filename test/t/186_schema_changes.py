@@ -501,11 +501,12 @@ def make_sharded(c, table, extra=""):
 
 def reshard_past_remote_reader(c, table, extra, place):
     """The reader's branch holds a shard on node `place`, and its UPDATE waits on node 1. That wait
-    is past its deadlock_timeout when the command on node 2 closes the cycle."""
+    is past its deadlock_timeout when the command on node 2 closes the cycle. The command's own
+    deadlock_timeout keeps it from giving up its locks before that."""
     keys = make_sharded(c, table, extra)
     update = "UPDATE %s SET n = 1 WHERE id = " % table
     with Session(c, 1, "SET deadlock_timeout = 50") as reader, c.connect(2) as holder, \
-            Session(c, 2, "SET lock_timeout = '1h'") as session:
+            Session(c, 2, "SET deadlock_timeout = '1h'") as session:
         reader.execute("BEGIN; SELECT FROM %s WHERE id = %s" % (table, keys[place]))
         holder.execute("BEGIN; " + update + keys[2])
         session.start("SELECT nodedb.change_shard_count('%s', 2)" % table)
