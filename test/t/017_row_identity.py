@@ -264,10 +264,12 @@ def values_that_only_a_collation_makes_equal_conflict(c):
         skip("this PostgreSQL has no ICU")
     make(c, "CREATE COLLATION blind (provider = icu, locale = 'und-u-ks-level1',"
             " deterministic = false)", "CREATE TABLE named (k name COLLATE blind UNIQUE)")
-    with Session(c, 1) as first, Session(c, 2) as second:
-        for session, name in (first, "a"), (second, "A"):
-            session.execute("BEGIN; INSERT INTO named VALUES ('%s')" % name)
-        equal(commit_concurrently(c, first, second), ["ok", "40001"])
+    make(c, "CREATE TABLE nested (k named[] UNIQUE)")
+    for insert in "named VALUES ('%s')", "nested VALUES ('{(%s)}')":
+        with Session(c, 1) as first, Session(c, 2) as second:
+            for session, name in (first, "a"), (second, "A"):
+                session.execute("BEGIN; INSERT INTO " + insert % name)
+            equal(commit_concurrently(c, first, second), ["ok", "40001"])
 
 
 @test

@@ -334,6 +334,20 @@ def a_caught_foreign_key_violation_is_a_read(c):
 
 
 @test
+def a_check_that_is_rolled_back_and_the_rule_of_a_cascade_are_reads(c):
+	make(c, "CREATE TABLE tried (id int PRIMARY KEY); CREATE TABLE tries (id int REFERENCES tried ON DELETE SET NULL); CREATE TABLE noted (n int)",
+		 "INSERT INTO tried VALUES (1), (2), (3); INSERT INTO tries VALUES (2)",
+		 "CREATE RULE note AS ON UPDATE TO tries DO ALSO INSERT INTO noted SELECT id FROM tried WHERE id = 3")
+	for read, change in (("SAVEPOINT s; INSERT INTO tries VALUES (1); ROLLBACK TO s", "DELETE FROM tried WHERE id = 1"),
+						 ("DELETE FROM tried WHERE id = 2", "UPDATE tried SET id = 4 WHERE id = 3")):
+		with c.connect(1) as session:
+			session.execute(BEGIN + "SERIALIZABLE; SET LOCAL enable_seqscan = off; INSERT INTO noted VALUES (0)")
+			session.execute(read)
+			c.execute(2, "SET session_replication_role = replica;" + change)
+			fails("40001", session.execute, "COMMIT")
+
+
+@test
 def write_skew_over_a_value(c):
 	def booked(customer, id):
 		return "SELECT count(*) FROM sale WHERE customer = %d" % customer, "INSERT INTO sale (id, customer) VALUES (%d, %d)" % (id, customer)

@@ -694,4 +694,32 @@ def a_snapshot_contains_the_earlier_commits_of_a_session(c):
 	check_no_gaps(c, (2, 3, 4), writer_node=1, late_node=3, reader_node=3, level="local")
 
 
+@test
+def stable_functions_of_one_expression_share_a_snapshot(c):
+	for table, group, language, body in (("debit", 2, "plpgsql", "BEGIN RETURN (SELECT v FROM debit); END"), ("credit", 3, "sql", "SELECT v FROM credit")):
+		make(c, "CREATE TABLE %s AS SELECT 100 v" % table, "SELECT nodedb.place_table('%s', %d)" % (table, group),
+			 "CREATE FUNCTION %s() RETURNS int STABLE LANGUAGE %s AS '%s'" % (table, language, body))
+	for first, second in ("debit", "credit"), ("credit", "debit"):
+		with c.connect(1) as reader, c.connect(1) as holder:
+			for session in reader, holder:
+				session.execute("SET nodedb.advisory_locks = local")
+			holder.execute("SELECT pg_advisory_lock(1)")
+			reader.send("DO $$DECLARE n int := %s() + length(pg_advisory_xact_lock_shared(1)::text) + %s(); BEGIN ASSERT n = 200, n; END$$" % (first, second))
+			poll("the wait", lambda: holder.execute("SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", reader.pid))
+			c.execute(2, "UPDATE debit SET v = v - 10; UPDATE credit SET v = v + 10")
+			holder.execute("SELECT pg_advisory_unlock(1)")
+			reader.result()
+
+
+@test
+def the_deletion_of_a_parent_is_ordered_in_the_group_of_its_children(c):
+	make(c, "CREATE TABLE elder (id int PRIMARY KEY); CREATE TABLE younger (id int REFERENCES elder); INSERT INTO elder VALUES (1)",
+		 "SELECT nodedb.place_table('elder', 2), nodedb.place_table('younger', 3)")
+	position = "SELECT commit_index FROM nodedb.groups WHERE group_id = 3"
+	c.wait_caught_up()
+	before = int(c.value(1, position))
+	c.execute(1, "DELETE FROM elder")
+	poll("an entry in that group", lambda: int(c.value(1, position)) > before, SECONDS)
+
+
 main()

@@ -230,7 +230,17 @@ def statement_reads_under_one_snapshot(c):
             n := total(); PERFORM set_config('app.total', n::text, false); END $$""")
         return reader.value("SHOW app.total")
 
-    for steps in (cursors, rescans, stable_function, stable_function_in_an_assignment):
+    def sql_functions_in_an_assignment(reader, writer):
+        run_across_transfer(reader, writer, """DO $$ DECLARE n int; BEGIN
+            n := in_a() + length(pg_advisory_xact_lock_shared(1)::text) + in_b();
+            PERFORM set_config('app.total', n::text, false); END $$""")
+        return int(reader.value("SHOW app.total")) - int(reader.value("SELECT in_a() + in_b()"))
+
+    for table in "a", "b":
+        c.execute(HERE, "CREATE FUNCTION in_%s() RETURNS int STABLE LANGUAGE sql AS '%s'"
+                  % (table, ONE % table))
+    for steps in (cursors, rescans, stable_function, stable_function_in_an_assignment,
+                  sql_functions_in_an_assignment):
         like_postgresql(c, steps)
 
 

@@ -73,6 +73,8 @@ extern TxnPart range_keys_add(const TxnPart *part);
 extern bool key_column_init(KeyColumn *column, Relation index, int i, Oid typid, MemoryContext cx);
 /* Whether that succeeds for a column of a B-tree. This needs no lock on the index. */
 extern bool key_column_is_hashable(Oid opclass, Oid collation, Oid typid);
+/* False if the value, or a part of it, compares by a nondeterministic collation but hashes without it, as name and citext do. */
+extern bool key_hash_follows_collation(Oid type, Oid collation);
 extern uint64 key_column_hash(KeyColumn *column, Datum value);
 
 #endif

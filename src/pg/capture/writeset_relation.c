@@ -25,6 +25,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_index.h"
 #include "catalog/pg_type.h"
+#include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "parser/parse_coerce.h"
@@ -178,12 +179,26 @@ static bool find_hash_function(Oid equality, Oid *function, HashKind *kind)
 	return OidIsValid(*function);
 }
 
-/* Other types, such as name and citext, compare by a nondeterministic collation, but hash without it. */
-static bool hash_follows_collation(Oid collation, Oid base)
+bool key_hash_follows_collation(Oid type, Oid collation)
 {
-	Oid			type = type_is_array(base) ? getBaseType(get_element_type(base)) : base;
+	Oid			base = getBaseType(type);
+	TupleDesc	fields;
+	bool		follows = true;
 
-	return !OidIsValid(collation) || get_collation_isdeterministic(collation) || type == TEXTOID || type == VARCHAROID || type == BPCHAROID;
+	check_stack_depth();
+	if (type_is_array(base))
+		return key_hash_follows_collation(get_element_type(base), collation);
+	if (type_is_multirange(base))
+		return key_hash_follows_collation(get_multirange_range(base), InvalidOid);
+	if (type_is_range(base))
+		return key_hash_follows_collation(get_range_subtype(base), get_range_collation(base));
+	if (get_typtype(base) != TYPTYPE_COMPOSITE)
+		return !OidIsValid(collation) || get_collation_isdeterministic(collation) || base == TEXTOID || base == VARCHAROID || base == BPCHAROID;
+	fields = lookup_rowtype_tupdesc(base, -1);
+	for (int i = 0; follows && i < fields->natts; i++)
+		follows = TupleDescAttr(fields, i)->attisdropped || key_hash_follows_collation(TupleDescAttr(fields, i)->atttypid, TupleDescAttr(fields, i)->attcollation);
+	ReleaseTupleDesc(fields);
+	return follows;
 }
 
 /* false: no hash agrees with this column's equality on every node. */
@@ -193,7 +208,7 @@ static bool choose_hash(KeyColumn *column, Oid opcintype, int16 equal_strategy, 
 	Oid			equality = get_opfamily_member(column->family, opcintype, opcintype, equal_strategy);
 	Oid			function;
 
-	if (!OidIsValid(equality) || !find_hash_function(equality, &function, &column->kind) || !hash_follows_collation(column->collation, base))
+	if (!OidIsValid(equality) || !find_hash_function(equality, &function, &column->kind) || !key_hash_follows_collation(base, column->collation))
 		return false;
 	if (value_holds_oids(base))
 	{

@@ -13,6 +13,7 @@
 #include "exclusion.h"
 
 #include "capture/index_values.h"
+#include "capture/range_keys.h"
 #include "core/locks/locks.h"
 #include "util/subtransaction.h"
 
@@ -120,8 +121,8 @@ static bool add_to_key(Oid comparison, Oid type, Oid collation, Datum value, Loc
 	RegProcedure function;
 	uint32 hash;
 
-	if (value_holds_oids(type) || !op_hashjoinable(comparison, type) ||
-		!get_op_hash_functions(comparison, &function, NULL))
+	if (value_holds_oids(type) || !key_hash_follows_collation(type, collation) ||
+		!op_hashjoinable(comparison, type) || !get_op_hash_functions(comparison, &function, NULL))
 		return false;
 	hash = DatumGetUInt32(OidFunctionCall1Coll(function, collation, value));
 	spec->key = nd_checksum(&hash, sizeof(hash), spec->key);

@@ -623,7 +623,7 @@ choose_snapshot(QueryDesc *query, bool must_read)
 {
 	reference_before_query(query);
 	if (!replicas_are_partial())
-		read_invalid_keys_before_query(query);
+		read_children_before_query(query);
 	/* The row lock makes sure that a row which the check finds still exists. If it finds none, it is repeated. */
 	if (!must_read && !IsolationUsesXactSnapshot() && nodedb_read_consistency >= READ_STRONG && OidIsValid(reference_checked_table(query)))
 		return;
@@ -636,7 +636,7 @@ choose_snapshot(QueryDesc *query, bool must_read)
 	else if (read_view_is_needed())
 		read_partial_before_query(query, must_read);
 	else
-		read_before_statement(query, must_read);
+		read_before_statement(query, must_read || query->snapshot->speculativeToken == READ_NEEDS_ALL_GROUPS);
 }
 
 /*

@@ -153,10 +153,10 @@ extern PlannedStmt *read_tids_rewrite_copy(PlannedStmt *plan);
 /* Before a query is planned. A trigger can pass on the ctid of its row without reading a table. */
 extern void read_tids_planning(Query *query);
 
-/* ---- read_invalid_keys.c ---- */
+/* ---- read_children.c ---- */
 
 /* If the query searches for the children of a NOT VALID foreign key, give the transaction a part in their groups. */
-extern void read_invalid_keys_before_query(QueryDesc *query);
+extern void read_children_before_query(QueryDesc *query);
 
 /* ---- read.c ---- */
 

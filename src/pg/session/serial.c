@@ -91,18 +91,16 @@ is_key_check(EState *estate)
 	return (kind == FOREIGN_KEY_PARENT || kind == FOREIGN_KEY_CHILDREN) && list_length(estate->es_plannedstmt->rowMarks) == 1;
 }
 
-/* A row that such a check finds raises an error. That ends the row's lock, but the transaction may survive it. */
-static bool
-checks_for_children(EState *estate)
-{
-	return IsSubTransaction() && foreign_key_query(estate->es_plannedstmt, estate) == FOREIGN_KEY_CHILDREN;
-}
-
-/* Queries of foreign keys that look for referencing rows bring a snapshot to compare with. */
+/*
+ * Queries of foreign keys that look for referencing rows bring a snapshot to compare with, and so do the actions of a rule that they fire. The locks that
+ * stand in for their reads would end with a subtransaction, although the transaction has learned something.
+ */
 static bool
 is_of_foreign_key(EState *estate)
 {
-	return estate->es_crosscheck_snapshot != InvalidSnapshot || is_key_check(estate);
+	const PlannedStmt *plan = estate->es_plannedstmt;
+
+	return !IsSubTransaction() && ((estate->es_crosscheck_snapshot != InvalidSnapshot && plan->canSetTag && plan->subplans == NIL) || is_key_check(estate));
 }
 
 /* An integer as the index's type has it. False: another type, or out of its range, so no row has it. */
@@ -485,7 +483,7 @@ run_and_note(PlanState *node)
 		become(node, *original_of(node));
 		return node->ExecProcNodeReal(node);
 	}
-	slot = run_covered(node, !foreign_key || checks_for_children(node->state));
+	slot = run_covered(node, !foreign_key);
 	if (foreign_key && (!TupIsNull(slot) || node->state->es_crosscheck_snapshot != InvalidSnapshot))
 		return slot;
 	work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look-up", ALLOCSET_SMALL_SIZES);
@@ -534,8 +532,6 @@ covered_seq_scan(NodeWrapper *wrapper)
 	tableam_scan_cover = outer;
 	if (TupIsNull(slot) && wrapper->node->state->es_crosscheck_snapshot == InvalidSnapshot)
 		readset_relation(rel);
-	else if (!TupIsNull(slot) && checks_for_children(wrapper->node->state))
-		readset_row(rel, ((ScanState *) wrapper->node)->ss_ScanTupleSlot);
 	return slot;
 }
 

@@ -17,6 +17,7 @@
 #include "claim_log.h"
 #include "search.h"
 
+#include "capture/readset.h"
 #include "scale/remote/remote.h"
 #include "scale/tenant/prune.h"
 #include "session/read_internal.h"
@@ -232,10 +233,9 @@ static const Const *try_to_evaluate(Node *value, ParamListInfo params)
 	return IsA(evaluation.value, Const) ? (Const *) evaluation.value : NULL;
 }
 
-static KeySearch *evaluate_choice(const RowExpr *choice, ParamListInfo params)
+static KeySearch *evaluate_choice(const RowExpr *choice, ParamListInfo params, Datum *values)
 {
 	GlobalKey *key = global_keys_find(choice->row_typeid);
-	Datum values[INDEX_MAX_KEYS];
 	bool nulls[INDEX_MAX_KEYS] = {0};
 
 	if (key == NULL)
@@ -390,10 +390,23 @@ static int look_up(Start *start, KeySearch *search)
 	return lookup->remainder;
 }
 
+/* The plan may use another index, and would then not notice that the row has left the shard. */
+static void note_serializable_read(const KeySearch *search, Datum *values)
+{
+	int position = search->hits[0].shards[0];
+	Relation shard = table_open(search->key->shards[position], AccessShareLock);
+
+	if (readset_wanted(shard) &&
+		!readset_value(shard, search->key->shard_indexes[position], values))
+		readset_relation(shard);
+	table_close(shard, NoLock);
+}
+
 static int locate_key(const RowExpr *choice, ParamListInfo params)
 {
 	Start *start = current;
 	MemoryContext caller;
+	Datum values[INDEX_MAX_KEYS];
 	KeySearch *search;
 	int remainder;
 
@@ -403,8 +416,11 @@ static int locate_key(const RowExpr *choice, ParamListInfo params)
 		start->memory =
 			AllocSetContextCreate(start->parent, "nodedb lookup", ALLOCSET_DEFAULT_SIZES);
 	caller = MemoryContextSwitchTo(start->memory);
-	search = evaluate_choice(choice, params);
+	search = evaluate_choice(choice, params, values);
 	remainder = search != NULL ? look_up(start, search) : TENANT_IS_UNKNOWN;
+	/* A search without results has repeated an earlier one. */
+	if (remainder >= 0 && search->hits != NULL && IsolationIsSerializable())
+		note_serializable_read(search, values);
 	MemoryContextSwitchTo(caller);
 	return remainder;
 }
