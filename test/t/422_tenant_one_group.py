@@ -67,7 +67,26 @@ def a_hashed_subquery_runs_once_for_all_shards(c):
         equal(len(session.execute("""UPDATE sharded SET v = -1 WHERE v = -2 OR id IN (
             SELECT id FROM sharded WHERE v > 0 ORDER BY id LIMIT 10 FOR UPDATE SKIP LOCKED)
             RETURNING id""")), 10)
+        # The planner removes the join, and with it the only use of the outer row.
+        equal(session.value("""SELECT count(DISTINCT (SELECT nextval('calls') FROM whole a
+            LEFT JOIN whole b ON (b.t, b.id) = (s.t, s.id) LIMIT 1)) FROM sharded s"""), "60")
         session.execute("ROLLBACK")
+
+
+@test
+def a_serializable_lookup_notices_that_its_row_has_moved(c):
+    c.execute(1, """CREATE TABLE job (id int PRIMARY KEY, t int, state text);
+                    CREATE INDEX ON job (state); CREATE TABLE flag (n int);
+                    INSERT INTO job SELECT g, g % 50, 'new' FROM generate_series(1, 3000) g""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('job', 't', 6)")
+    c.execute(1, "ANALYZE job")
+    other = c.value(1, "SELECT t FROM job WHERE tableoid <>"
+                       " (SELECT tableoid FROM job WHERE id = 7) LIMIT 1")
+    with c.connect(1) as session:
+        session.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO flag VALUES (1)")
+        equal(session.execute("SELECT FROM job WHERE id = 7 AND state = 'done'"), [])
+        c.execute(1, "UPDATE job SET t = $1, state = 'done' WHERE id = 7", other)
+        fails("40001", session.execute, "COMMIT")
 
 
 @test

@@ -47,6 +47,7 @@
 #include "utils/lsyscache.h"
 #include "utils/plancache.h"
 #include "utils/syscache.h"
+#include "utils/typcache.h"
 
 static int planner_depth;
 /* The query that is being planned must not be joined or aggregated shard by shard. */
@@ -108,19 +109,18 @@ static bool has_grouping_sets_over_lateral(const Query *query)
 }
 
 /* PostgreSQL takes `key::citext` for the key, although equal values then lie in different shards. */
-static bool groups_by_other_equality(const Query *query, const RelOptInfo *table)
+static bool groups_by_other_equality(const Query *query)
 {
 	ListCell *cell;
 
-	foreach (cell, table->part_scheme != NULL ? query->groupClause : NIL)
+	foreach (cell, query->groupClause)
 	{
 		SortGroupClause *clause = lfirst(cell);
-		Node *value = get_sortgroupclause_expr(clause, query->targetList);
+		RelabelType *cast = (RelabelType *) get_sortgroupclause_expr(clause, query->targetList);
 
-		if (IsA(value, RelabelType) &&
-			exprType((Node *) ((RelabelType *) value)->arg) ==
-				exprType(linitial(table->partexprs[0])) &&
-			!op_in_opfamily(clause->eqop, table->part_scheme->partopfamily[0]))
+		if (IsA(cast, RelabelType) &&
+			lookup_type_cache(exprType((Node *) cast->arg), TYPECACHE_EQ_OPR)->eq_opr !=
+				clause->eqop)
 			return true;
 	}
 	return false;
@@ -157,13 +157,17 @@ void pushdown_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOpt
 
 		needs_whole_tables |= is_key_known_at_run_time(root->simple_rel_array[parent]);
 		needs_whole_tables |= has_grouping_sets_over_lateral(root->parse);
-		needs_whole_tables |= groups_by_other_equality(root->parse, root->simple_rel_array[parent]);
 		if (root->parse->hasAggs && (has_initial_state((Node *) root->processed_tlist, NULL) ||
 									 has_initial_state(root->parse->havingQual, NULL)))
 			root->hasNonPartialAggs = true;
 		if (needs_whole_tables && costs_assumption == ASSUMPTION_ALLOWED)
 			costs_assumption = ASSUMPTION_FORBIDDEN;
 		set_partitionwise_plans(!needs_whole_tables);
+		if (groups_by_other_equality(root->parse))
+		{
+			needs_whole_tables = true;
+			enable_partitionwise_aggregate = false;
+		}
 	}
 	table_close(rel, NoLock);
 }

@@ -8,37 +8,64 @@
 #include "shard_tree.h"
 
 #include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
 #include "nodes/pathnodes.h"
 
-typedef struct InitPlans
+typedef struct Survey
 {
 	const List *subplans; /* all those of the statement */
-	Bitmapset *ids;
-	Bitmapset *results; /* the parameters that they set */
-} InitPlans;
+	Bitmapset *hashed;	  /* their IDs */
+} Survey;
 
 /* An InitPlan can use the result of an earlier one, which does not come from outside the node. */
-static void restore_params(InitPlans *found, Plan *plan)
+static void restore_params(const Survey *survey, Plan *plan)
 {
 	Bitmapset *results = NULL;
 	ListCell *cell;
 	ListCell *param;
 
-	check_stack_depth();
 	foreach (cell, plan->initPlan)
 	{
 		const SubPlan *call = lfirst_node(SubPlan, cell);
-		const Plan *init = list_nth(found->subplans, call->plan_id - 1);
+		const Plan *init = list_nth(survey->subplans, call->plan_id - 1);
 
 		plan->allParam = bms_union(plan->allParam, init->extParam);
 		plan->extParam = bms_union(plan->extParam, bms_difference(init->extParam, results));
 		foreach (param, call->setParam)
 			results = bms_add_member(results, lfirst_int(param));
-		found->ids = bms_add_member(found->ids, call->plan_id);
 	}
-	found->results = bms_add_members(found->results, results);
+}
+
+static bool find_hashed(Node *node, Survey *survey)
+{
+	if (node != NULL && IsA(node, SubPlan) && ((SubPlan *) node)->useHashTable)
+		survey->hashed = bms_add_member(survey->hashed, ((SubPlan *) node)->plan_id);
+	return expression_tree_walker(node, find_hashed, survey);
+}
+
+/* The expressions of a node that PostgreSQL may copy for each partition. */
+static List *list_expressions(const Plan *plan)
+{
+	const ModifyTable *modify = (const ModifyTable *) plan;
+	List *lists = list_make2(plan->targetlist, plan->qual);
+
+	if (plan_walk_is_join(plan))
+		return lappend(lists, ((const Join *) plan)->joinqual);
+	if (IsA(plan, ModifyTable))
+		return list_concat(lists, list_make3(modify->returningLists, modify->withCheckOptionLists,
+											 modify->mergeActionLists));
+	return lists;
+}
+
+static void visit_nodes(Survey *survey, Plan *plan)
+{
+	ListCell *cell;
+
+	check_stack_depth();
+	restore_params(survey, plan);
+	(void) find_hashed((Node *) list_expressions(plan), survey);
 	foreach (cell, plan_walk_children(plan))
-		restore_params(found, *(Plan **) lfirst(cell));
+		visit_nodes(survey, *(Plan **) lfirst(cell));
 }
 
 static bool has_several_shards(const PlannedStmt *statement)
@@ -69,28 +96,9 @@ static Plan *keep_rows(Plan *plan)
 	return material;
 }
 
-/* PostgreSQL keeps the rows of every uncorrelated subplan that is not hashed. */
-static void keep_rows_of_hashed_subplans(PlannedStmt *statement, const InitPlans *found)
-{
-	ListCell *cell;
-
-	foreach (cell, statement->subplans)
-	{
-		int id = foreach_current_index(cell) + 1;
-		Plan *plan = lfirst(cell);
-
-		if (plan == NULL || bms_is_member(id, found->ids) ||
-			bms_is_member(id, statement->rewindPlanIDs) ||
-			!bms_is_subset(plan->extParam, found->results) || !has_several_shards(statement))
-			continue;
-		lfirst(cell) = keep_rows(plan);
-		statement->rewindPlanIDs = bms_add_member(statement->rewindPlanIDs, id);
-	}
-}
-
 void subplans_correct(PlannedStmt *statement)
 {
-	InitPlans found = {statement->subplans};
+	Survey survey = {statement->subplans};
 	ListCell *cell;
 
 	if (statement->subplans == NIL || statement->appendRelations == NIL)
@@ -98,7 +106,12 @@ void subplans_correct(PlannedStmt *statement)
 	/* A subplan precedes its callers. */
 	foreach (cell, statement->subplans)
 		if (lfirst(cell) != NULL)
-			restore_params(&found, lfirst(cell));
-	restore_params(&found, statement->planTree);
-	keep_rows_of_hashed_subplans(statement, &found);
+			visit_nodes(&survey, lfirst(cell));
+	visit_nodes(&survey, statement->planTree);
+	if (survey.hashed == NULL || !has_several_shards(statement))
+		return;
+	foreach (cell, statement->subplans)
+		if (bms_is_member(foreach_current_index(cell) + 1, survey.hashed))
+			lfirst(cell) = keep_rows(lfirst(cell));
+	statement->rewindPlanIDs = bms_union(statement->rewindPlanIDs, survey.hashed);
 }
