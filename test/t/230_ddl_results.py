@@ -952,6 +952,32 @@ def a_partition_in_create_schema_waits_for_the_writers_of_its_parent(c):
         writer.execute("COMMIT")
         equal(session.end(), "23514")
     everywhere(c, "SELECT count(*) FROM routed WHERE a = 5", "1")
+    migrate(c, "CREATE ROLE router; CREATE SCHEMA AUTHORIZATION router; SET ROLE router",
+            "CREATE TABLE own_parent (a int) PARTITION BY LIST (a)")
+    fails("0A000", c.execute, 1, "CREATE SCHEMA parts AUTHORIZATION router"
+                                 " CREATE TABLE five PARTITION OF own_parent DEFAULT")
+
+
+@test
+def a_type_change_reaches_the_partitions_of_a_typed_table(c):
+    migrate(c, "CREATE DOMAIN chance AS float DEFAULT random(); CREATE TYPE shape AS (a int)",
+            "CREATE TABLE shaped OF shape PARTITION BY LIST (a)",
+            "CREATE TABLE shaped_all PARTITION OF shaped DEFAULT; INSERT INTO shaped VALUES (1)",
+            "ALTER TYPE shape ADD ATTRIBUTE r chance CASCADE")
+    everywhere(c, "SELECT r FROM shaped", c.value(1, "SELECT r FROM shaped WHERE r >= 0"))
+
+
+@test
+def any_role_stores_the_settings_of_a_library_that_only_the_origin_has_loaded(c):
+    migrate(c, "CREATE ROLE tuner; CREATE SCHEMA AUTHORIZATION tuner",
+            "LOAD 'pg_trgm'; SET ROLE tuner; SET pg_trgm.word_similarity_threshold = 0.25",
+            "CREATE FUNCTION lower(text) RETURNS int SET pg_trgm.similarity_threshold = 0.5"
+            " SET pg_trgm.word_similarity_threshold FROM CURRENT RETURN 1",
+            "ALTER FUNCTION tuner.lower(text) SET pg_trgm.strict_word_similarity_threshold = 0.75",
+            "ALTER ROLE tuner SET pg_trgm.similarity_threshold = 0.5")
+    everywhere(c, "SELECT proconfig FROM pg_proc WHERE oid = 'tuner.lower'::regproc",
+               "{pg_trgm.similarity_threshold=0.5,pg_trgm.word_similarity_threshold=0.25,"
+               "pg_trgm.strict_word_similarity_threshold=0.75}")
 
 
 @test

@@ -174,6 +174,12 @@ def a_transaction_draws_from_a_sequence_that_it_has_only_locked(c):
         make(c, "CREATE TABLE %s (id serial)" % table)
         c.execute(2, "%s; INSERT INTO %s DEFAULT VALUES" % (command.format(table), table))
         equal(c.value(3, "INSERT INTO %s DEFAULT VALUES RETURNING id" % table), "2")
+    draw = "SELECT nextval('locked0_id_seq')"
+    with c.connect(1) as session:
+        session.execute("BEGIN; SAVEPOINT s; ALTER SEQUENCE locked0_id_seq OWNER TO CURRENT_USER")
+        session.execute(draw + "; ROLLBACK TO s")
+        first = int(session.value(draw))
+        assert int(session.value("ROLLBACK TO s;" + draw)) > first
 
 
 @test

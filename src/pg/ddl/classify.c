@@ -242,6 +242,18 @@ add_tables_with(DdlCommand *c, Oid type)
 		add_after_ancestors(c, lfirst_oid(lc));
 }
 
+/* CASCADE changes the tables that were created OF this type, which may be partitioned, and all below them. */
+static void
+add_typed_tables(DdlCommand *c, Oid type)
+{
+	FormData_pg_class form;
+	ListCell   *lc;
+
+	foreach(lc, OidIsValid(type) ? ddl_type_users(type, false).tables : NIL)
+		if (nodedb_pg_class(lfirst_oid(lc), &form) && form.reloftype == type)
+			add_inheritors(c, form.oid);
+}
+
 static void
 add_type(DdlCommand *c, List *names)
 {
@@ -393,12 +405,20 @@ add_referenced(DdlCommand *c, Node *element)
 		}
 }
 
-/* The parents, templates and referenced tables of a new replicated table. */
+/* For a new table whose scope is known. */
 static void
-add_links(DdlCommand *c, CreateStmt *stmt)
+add_linked_tables(DdlCommand *c, CreateStmt *stmt)
 {
 	ListCell   *lc;
 
+	if (c->scope != DDL_CLUSTER)
+	{
+		foreach(lc, stmt->inhRelations)
+			check_parent(lfirst_node(RangeVar, lc), DDL_NODE);
+		return;
+	}
+	if (exists_already(c, stmt->relation, stmt->if_not_exists))
+		return;
 	foreach(lc, stmt->inhRelations)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
@@ -416,28 +436,30 @@ add_links(DdlCommand *c, CreateStmt *stmt)
 		add_referenced(c, lfirst(lc));
 }
 
-/* For a new table whose scope is known. */
-static void
-add_linked_tables(DdlCommand *c, CreateStmt *stmt)
+static bool
+is_created_by(const CreateSchemaStmt *stmt, const RangeVar *name)
 {
 	ListCell   *lc;
 
-	if (c->scope != DDL_CLUSTER)
-		foreach(lc, stmt->inhRelations)
-			check_parent(lfirst_node(RangeVar, lc), DDL_NODE);
-	else if (!exists_already(c, stmt->relation, stmt->if_not_exists))
-		add_links(c, stmt);
+	foreach(lc, stmt->schemaElts)
+		if (name->schemaname == NULL && IsA(lfirst(lc), CreateStmt) && strcmp(((CreateStmt *) lfirst(lc))->relation->relname, name->relname) == 0)
+			return true;
+	return false;
 }
 
+/* The command may find other parents under the path of its AUTHORIZATION role, which touched.c refuses. */
 static void
 classify_create_schema(DdlCommand *c)
 {
+	CreateSchemaStmt *stmt = castNode(CreateSchemaStmt, c->stmt);
+	ListCell   *element;
 	ListCell   *lc;
 
 	c->scope = DDL_CLUSTER;
-	foreach(lc, castNode(CreateSchemaStmt, c->stmt)->schemaElts)
-		if (IsA(lfirst(lc), CreateStmt) && nodedb_replicate_ddl)
-			add_links(c, lfirst(lc));
+	foreach(element, nodedb_replicate_ddl ? stmt->schemaElts : NIL)
+		foreach(lc, IsA(lfirst(element), CreateStmt) ? ((CreateStmt *) lfirst(element))->inhRelations : NIL)
+			if (!is_created_by(stmt, lfirst(lc)) && add_parent(c, lfirst(lc)))
+				add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 }
 
 static void
@@ -644,7 +666,8 @@ classify_alter_table(DdlCommand *c)
 	}
 	if (stmt->objtype == OBJECT_TYPE && OidIsValid(get_rel_type_id(relid)))
 	{
-		add_tables_with(c, get_rel_type_id(relid));	/* CASCADE: tables of that type */
+		add_typed_tables(c, get_rel_type_id(relid));
+		add_tables_with(c, get_rel_type_id(relid));
 		/* The type is locked last, because the applier needs it for the rows of the writers that the command waits for. */
 		if (c->scope == DDL_CLUSTER)
 			c->relations = lappend_oid(list_delete_oid(c->relations, relid), relid);
@@ -900,6 +923,8 @@ classify_rename(DdlCommand *c)
 		by_found(c);
 		return;
 	}
+	if (stmt->renameType == OBJECT_ATTRIBUTE)
+		add_typed_tables(c, get_rel_type_id(RangeVarGetRelid(stmt->relation, NoLock, true)));
 	classify_target(c, stmt->renameType, stmt->relation, stmt->object);
 }
 

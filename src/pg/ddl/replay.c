@@ -170,6 +170,7 @@ typedef struct Command
 	Oid			type_oids;
 	const List *results;
 	PlannedStmt *planned;
+	AlterFunctionStmt *settings;	/* see ddl_take_settings() */
 } Command;
 
 static void
@@ -321,8 +322,15 @@ run_as_at_origin(void *arg)
 static void
 alter_function(void *arg)
 {
+	const Command *command = arg;
+	ObjectWithArgs *function = command->settings->func;
+	char	   *name;
+	Oid			schema = QualifiedNameGetCreationNamespace(function->objname, &name);
+
+	function->objname = list_make2(makeString(get_namespace_name(schema)), makeString(name));	/* pg_catalog may have a namesake */
+	session_settings_apply(command->results);
 	PushActiveSnapshot(GetTransactionSnapshot());	/* the row may have values out of line */
-	(void) AlterFunction(make_parsestate(NULL), arg);
+	(void) AlterFunction(make_parsestate(NULL), command->settings);
 	PopActiveSnapshot();
 	CommandCounterIncrement();
 }
@@ -398,7 +406,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	Command		command = {.text = r->text, .refused = refused, .type_oids = r->type_oids, .results = r->results};
 	const bool *outer_mark = shard_tree_replayed_mark;
 	bool		has_mark = false;
-	AlterFunctionStmt *settings;
+	List	   *volatile placeholders = NIL;
 	Node	   *stmt;
 
 	/* Setting the abbreviations parses a file, which takes as long as a small command. */
@@ -412,17 +420,22 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
 	schema_version_will_replay(reach_of(stmt));
-	settings = ddl_take_settings(stmt);
+	command.settings = ddl_take_settings(stmt);
 	PG_TRY();
 	{
 		shard_tree_replayed_mark = &has_mark;
 		set_times(r->xact_time, r->statement_time);
+		placeholders = ddl_allow_custom_settings(stmt);
 		rights_in_session(session_role, role, ddl_restriction(stmt), run_as_at_origin, &command);
-		if (settings != NULL)
-			rights_in_session(session_role, role, ddl_restriction((Node *) settings), alter_function, settings);
+		if (command.settings != NULL)
+		{
+			placeholders = ddl_allow_custom_settings((Node *) command.settings);
+			rights_in_session(session_role, role, ddl_restriction((Node *) command.settings), alter_function, &command);
+		}
 	}
 	PG_FINALLY();
 	{
+		ddl_restore_custom_settings(placeholders);
 		shard_tree_replayed_mark = outer_mark;
 		set_times(xact_time, statement_time);
 	}

@@ -9,17 +9,30 @@
  *
  * In that mode, PostgreSQL also refuses to store a value for the setting "role". Commands that only
  * store settings evaluate no user code, so they run unrestricted.
+ *
+ * Only a superuser may store a setting of a library that the process has not loaded. The origin has
+ * checked such a setting, so it counts as an ordinary one during the replay.
  */
 #include "restriction.h"
 
-#include "miscadmin.h"
+#include "util/setting_lookup.h"
 
-static bool sets_role(const DefElem *option)
+#include "miscadmin.h"
+#include "utils/guc_tables.h"
+
+/* Returns an empty string unless the option sets or resets one parameter. */
+static const char *name_of_setting(const DefElem *option)
 {
 	const VariableSetStmt *set = (const VariableSetStmt *) option->arg;
 
-	return strcmp(option->defname, "set") == 0 && set->name != NULL &&
-		   (strcmp(set->name, "role") == 0 || strcmp(set->name, "session_authorization") == 0);
+	return strcmp(option->defname, "set") == 0 && set->name != NULL ? set->name : "";
+}
+
+/* CREATE FUNCTION can load a library, which must find its placeholders marked as such. */
+static bool needs_own_command(const char *setting)
+{
+	return strcmp(setting, "role") == 0 || strcmp(setting, "session_authorization") == 0 ||
+		   strchr(setting, '.') != NULL;
 }
 
 /* Identify the function as ALTER FUNCTION does, by its input arguments. */
@@ -51,7 +64,7 @@ AlterFunctionStmt *ddl_take_settings(Node *stmt)
 	if (!IsA(stmt, CreateFunctionStmt))
 		return NULL;
 	foreach (lc, create->options)
-		found |= sets_role(lfirst_node(DefElem, lc));
+		found |= needs_own_command(name_of_setting(lfirst(lc)));
 	if (!found)
 		return NULL;
 	alter = makeNode(AlterFunctionStmt);
@@ -82,4 +95,43 @@ int ddl_restriction(const Node *stmt)
 		default:
 			return SECURITY_RESTRICTED_OPERATION;
 	}
+}
+
+static List *add_placeholder(List *placeholders, const char *name)
+{
+	struct config_generic *setting;
+
+	if (name == NULL || strchr(name, '.') == NULL)
+		return placeholders;
+	/* This creates the placeholder. */
+	if (setting_search(name) == NULL)
+		(void) set_config_option(name, NULL, PGC_SUSET, PGC_S_TEST, GUC_ACTION_SET, false, DEBUG1,
+								 false);
+	setting = setting_search(name);
+	if (setting == NULL || (setting->flags & GUC_CUSTOM_PLACEHOLDER) == 0)
+		return placeholders;
+	setting->flags &= ~GUC_CUSTOM_PLACEHOLDER;
+	return lappend(placeholders, setting);
+}
+
+List *ddl_allow_custom_settings(const Node *stmt)
+{
+	List *placeholders = NIL;
+	ListCell *lc;
+
+	if (IsA(stmt, AlterRoleSetStmt))
+		return add_placeholder(NIL, ((const AlterRoleSetStmt *) stmt)->setstmt->name);
+	if (IsA(stmt, AlterDatabaseSetStmt))
+		return add_placeholder(NIL, ((const AlterDatabaseSetStmt *) stmt)->setstmt->name);
+	foreach (lc, IsA(stmt, AlterFunctionStmt) ? ((const AlterFunctionStmt *) stmt)->actions : NIL)
+		placeholders = add_placeholder(placeholders, name_of_setting(lfirst(lc)));
+	return placeholders;
+}
+
+void ddl_restore_custom_settings(List *placeholders)
+{
+	ListCell *lc;
+
+	foreach (lc, placeholders)
+		((struct config_generic *) lfirst(lc))->flags |= GUC_CUSTOM_PLACEHOLDER;
 }

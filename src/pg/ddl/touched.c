@@ -36,6 +36,7 @@
 #include "catalog/index.h"
 #include "catalog/indexing.h"
 #include "catalog/namespace.h"
+#include "catalog/partition.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_attrdef.h"
 #include "catalog/pg_class.h"
@@ -402,6 +403,30 @@ finish_node(DdlCommand *c)
 	index_unshared_finish_local(c);
 }
 
+static bool
+has_created(const DdlCommand *c, Oid relid)
+{
+	ListCell   *lc;
+
+	foreach(lc, c->created)
+		if (((ObjectAddress *) lfirst(lc))->classId == RelationRelationId && ((ObjectAddress *) lfirst(lc))->objectId == relid)
+			return true;
+	return false;
+}
+
+/* Without the parent's lock, another node could put rows of the new partition into the default one. */
+static void
+check_parent_is_locked(const DdlCommand *c, Oid relid)
+{
+	Oid			parent = get_rel_relispartition(relid) ? get_partition_parent(relid, true) : InvalidOid;
+
+	if (get_rel_relkind(parent) == RELKIND_PARTITIONED_TABLE && !list_member_oid(c->relations, parent) && !has_created(c, parent))
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("cannot find table \"%s\" through the search path of the new schema's owner", get_rel_name(parent)),
+				 errhint("Qualify the table's name with its schema.")));
+}
+
 static void
 finish_cluster(DdlCommand *c)
 {
@@ -425,6 +450,8 @@ finish_cluster(DdlCommand *c)
 			check_partition_key(object->objectId);
 		if (!OidIsValid(schema) || object->objectSubId != 0)
 			continue;
+		if (IsA(c->stmt, CreateSchemaStmt))
+			check_parent_is_locked(c, object->objectId);
 		lock_key(object->objectId);
 		schemas = lappend(schemas, get_namespace_name(schema));
 		names = lappend(names, get_rel_name(object->objectId));

@@ -132,8 +132,8 @@ replicated_after_changes(Oid sequence)
 
 	LockRelationOid(sequence, RowExclusiveLock);
 	info = replicated(sequence);
-	/* A command can lock the sequence without changing it, and then causes no invalidation. */
-	if (info != NULL && !info->mine && CheckRelationOidLockedByMe(sequence, ShareRowExclusiveLock, true))
+	/* A command can lock the sequence without changing it. Neither that nor its rollback causes an invalidation. */
+	if (info != NULL && info->is_locked != CheckRelationOidLockedByMe(sequence, ShareRowExclusiveLock, true))
 	{
 		info->valid = false;
 		info = replicated(sequence);

@@ -109,7 +109,7 @@ look_up(SequenceInfo *info)
 		return false;
 	class = (Form_pg_class) GETSTRUCT(tuple);
 	is_sequence = class->relkind == RELKIND_SEQUENCE;
-	info->mine = CheckRelationOidLockedByMe(info->oid, ShareRowExclusiveLock, true);
+	info->mine = info->is_locked = CheckRelationOidLockedByMe(info->oid, ShareRowExclusiveLock, true);
 	info->replicated = class->relpersistence == RELPERSISTENCE_PERMANENT;
 	strlcpy(info->name, NameStr(class->relname), NAMEDATALEN);
 	namespace = class->relnamespace;

@@ -78,6 +78,7 @@ typedef struct SequenceInfo
 	bool		valid;
 	Oid			owner_table;	/* InvalidOid: owned by no column */
 	bool		replicated;		/* its values are the cluster's */
+	bool		is_locked;		/* by this transaction, against the lease worker */
 	bool		mine;			/* made, altered, moved or restarted by this transaction: its row may be locked by it */
 	char		schema[NAMEDATALEN];
 	char		name[NAMEDATALEN];

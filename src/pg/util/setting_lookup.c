@@ -12,15 +12,24 @@
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 
-struct config_generic *setting_lookup(const char *name)
+struct config_generic *setting_search(const char *name)
 {
 	int n;
 	struct config_generic **all = pg_all_settings(&n);
 
 	for (int i = 0; i < n; i++)
-		if (strcmp(all[i]->name, name) == 0)
+		if (pg_strcasecmp(all[i]->name, name) == 0)
 			return all[i];
-	elog(ERROR, "configuration parameter \"%s\" does not exist", name);
+	return NULL;
+}
+
+struct config_generic *setting_lookup(const char *name)
+{
+	struct config_generic *setting = setting_search(name);
+
+	if (setting == NULL)
+		elog(ERROR, "configuration parameter \"%s\" does not exist", name);
+	return setting;
 }
 
 const char *setting_exact_value(const struct config_generic *setting)

@@ -8,7 +8,9 @@
 
 #include "utils/guc_tables.h"
 
-/* Raises an error if no parameter has exactly this name. The record is never freed. */
+/* Returns NULL if no parameter has this name. Only the record of a placeholder is ever freed. */
+extern struct config_generic *setting_search(const char *name);
+/* Raises an error instead. */
 extern struct config_generic *setting_lookup(const char *name);
 /* Like GetConfigOption(), which would round a real number to six digits. Never NULL. */
 extern const char *setting_exact_value(const struct config_generic *setting);
