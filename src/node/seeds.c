@@ -100,6 +100,8 @@ SeedsState seeds_state(const Seeds *s)
 
 Seed *seeds_next(Seeds *s)
 {
+	if (s->now_ms > SEEDS_TOTAL_MS - SEEDS_QUIET_MS)
+		return NULL;
 	for (uint32_t i = 0; i < s->count; i++)
 	{
 		Seed *seed = &s->items[i];

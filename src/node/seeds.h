@@ -13,6 +13,7 @@
 #define SEEDS_RETRY_MS 200	  /* between two requests to one address */
 #define SEEDS_GRACE_MS 3000	  /* for a seed that is restarting */
 #define SEEDS_TOTAL_MS 30000  /* for a cluster that responds but cannot decide */
+#define SEEDS_QUIET_MS 2000	  /* at its end, so that no request outlives the search */
 #define SEEDS_CAUSE_BYTES 256
 
 typedef struct Seed

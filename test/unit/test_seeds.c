@@ -170,6 +170,17 @@ static void test_cluster_without_a_leader_gets_more_time(void **state)
 	assert_int_equal(s.now_ms, SEEDS_TOTAL_MS);
 }
 
+static void test_no_request_outlives_the_search(void **state)
+{
+	Seeds s;
+
+	(void) state;
+	assert_true(seeds_init(&s, "a", why));
+	seeds_tick(&s, SEEDS_TOTAL_MS - SEEDS_QUIET_MS + 1);
+	assert_int_equal(seeds_state(&s), SEEDS_TRYING);
+	assert_null(seeds_next(&s));
+}
+
 static void test_refusals(void **state)
 {
 	Seeds s;
@@ -202,6 +213,7 @@ int main(void)
 		cmocka_unit_test(test_leader_gets_one_request_at_a_time),
 		cmocka_unit_test(test_dead_seeds_end_the_search_early),
 		cmocka_unit_test(test_cluster_without_a_leader_gets_more_time),
+		cmocka_unit_test(test_no_request_outlives_the_search),
 		cmocka_unit_test(test_refusals),
 	};
 
