@@ -258,6 +258,13 @@ static List *operands_of_equality(const Node *node)
 	return NIL;
 }
 
+static bool uses_table(Node *value, const NameSearch *search)
+{
+	if (value != NULL && IsA(value, Var))
+		return find_origins(value, search->queries) != NIL;
+	return expression_tree_walker(value, uses_table, (void *) search);
+}
+
 /* The other rows fail such a condition anyway, so a filter makes no further orphans. */
 static void note_equated_names(Node *condition, NameSearch *search)
 {
@@ -267,7 +274,7 @@ static void note_equated_names(Node *condition, NameSearch *search)
 	foreach (cell, is_andclause(condition) ? ((BoolExpr *) condition)->args : NIL)
 		note_equated_names(lfirst(cell), search);
 	for (int side = 0; list_length(operands) == 2 && side < 2; side++)
-		if (find_origins(list_nth(operands, 1 - side), search->queries) == NIL)
+		if (!uses_table(list_nth(operands, 1 - side), search))
 			foreach (cell, find_origins(list_nth(operands, side), search->queries))
 				if (is_name(lfirst(cell)))
 					search->equated = add_table(search->equated, lfirst(cell));
