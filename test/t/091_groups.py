@@ -711,15 +711,4 @@ def stable_functions_of_one_expression_share_a_snapshot(c):
 			reader.result()
 
 
-@test
-def the_deletion_of_a_parent_is_ordered_in_the_group_of_its_children(c):
-	make(c, "CREATE TABLE elder (id int PRIMARY KEY); CREATE TABLE younger (id int REFERENCES elder); INSERT INTO elder VALUES (1)",
-		 "SELECT nodedb.place_table('elder', 2), nodedb.place_table('younger', 3)")
-	position = "SELECT commit_index FROM nodedb.groups WHERE group_id = 3"
-	c.wait_caught_up()
-	before = int(c.value(1, position))
-	c.execute(1, "DELETE FROM elder")
-	poll("an entry in that group", lambda: int(c.value(1, position)) > before, SECONDS)
-
-
 main()
