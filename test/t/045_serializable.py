@@ -345,6 +345,11 @@ def a_check_that_is_rolled_back_and_the_rule_of_a_cascade_are_reads(c):
 			session.execute(read)
 			c.execute(2, "SET session_replication_role = replica;" + change)
 			fails("40001", session.execute, "COMMIT")
+	c.execute(1, "ANALYZE tried")		# the check then scans this small table
+	with c.connect(1) as session:
+		session.execute(BEGIN + "SERIALIZABLE; SAVEPOINT s; INSERT INTO tries VALUES (4)")
+		c.execute(2, "INSERT INTO tried VALUES (5)")
+		session.execute("COMMIT")
 
 
 @test

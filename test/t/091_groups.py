@@ -709,6 +709,11 @@ def stable_functions_of_one_expression_share_a_snapshot(c):
 			c.execute(2, "UPDATE debit SET v = v - 10; UPDATE credit SET v = v + 10")
 			holder.execute("SELECT pg_advisory_unlock(1)")
 			reader.result()
+	with c.connect(1) as reader:
+		reader.execute("BEGIN; DECLARE both_rows CURSOR FOR SELECT v - debit(), v + credit() FROM debit, generate_series(1, 2)")
+		first = reader.execute("FETCH both_rows")
+		c.execute(2, "UPDATE debit SET v = v - 10; UPDATE credit SET v = v + 20")
+		equal((first, reader.execute("FETCH both_rows")), ([("0", "200")],) * 2)
 
 
 main()

@@ -420,7 +420,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
 	schema_version_will_replay(reach_of(stmt));
-	command.settings = ddl_take_settings(stmt);
+	command.settings = ddl_take_settings(stmt, role);
 	PG_TRY();
 	{
 		shard_tree_replayed_mark = &has_mark;

@@ -29,10 +29,13 @@ static const char *name_of_setting(const DefElem *option)
 }
 
 /* CREATE FUNCTION can load a library, which must find its placeholders marked as such. */
-static bool needs_own_command(const char *setting)
+static bool needs_own_command(const char *name, Oid role)
 {
-	return strcmp(setting, "role") == 0 || strcmp(setting, "session_authorization") == 0 ||
-		   strchr(setting, '.') != NULL;
+	const struct config_generic *setting = setting_search(name);
+
+	return strcmp(name, "role") == 0 || strcmp(name, "session_authorization") == 0 ||
+		   (strchr(name, '.') != NULL && !superuser_arg(role) &&
+			(setting == NULL || (setting->flags & GUC_CUSTOM_PLACEHOLDER) != 0));
 }
 
 /* Identify the function as ALTER FUNCTION does, by its input arguments. */
@@ -42,7 +45,6 @@ static ObjectWithArgs *name_of(const CreateFunctionStmt *stmt)
 	ListCell *lc;
 
 	name->objname = stmt->funcname;
-	name->objfuncargs = stmt->parameters;
 	foreach (lc, stmt->parameters)
 	{
 		const FunctionParameter *p = lfirst_node(FunctionParameter, lc);
@@ -53,7 +55,7 @@ static ObjectWithArgs *name_of(const CreateFunctionStmt *stmt)
 	return name;
 }
 
-AlterFunctionStmt *ddl_take_settings(Node *stmt)
+AlterFunctionStmt *ddl_take_settings(Node *stmt, Oid role)
 {
 	CreateFunctionStmt *create = (CreateFunctionStmt *) stmt;
 	AlterFunctionStmt *alter;
@@ -64,7 +66,7 @@ AlterFunctionStmt *ddl_take_settings(Node *stmt)
 	if (!IsA(stmt, CreateFunctionStmt))
 		return NULL;
 	foreach (lc, create->options)
-		found |= needs_own_command(name_of_setting(lfirst(lc)));
+		found |= needs_own_command(name_of_setting(lfirst(lc)), role);
 	if (!found)
 		return NULL;
 	alter = makeNode(AlterFunctionStmt);

@@ -12,10 +12,10 @@
 extern int ddl_restriction(const Node *stmt);
 /*
  * PostgreSQL refuses to store the setting "role" in a restricted operation. If stmt is a CREATE
- * FUNCTION that sets it or a custom one, remove all SET clauses and return them as an ALTER FUNCTION
- * to run afterward, unrestricted. Otherwise return NULL.
+ * FUNCTION that sets it or one that the role may not store here, remove all SET clauses and return
+ * them as an ALTER FUNCTION to run afterward, unrestricted. Otherwise return NULL.
  */
-extern AlterFunctionStmt *ddl_take_settings(Node *stmt);
+extern AlterFunctionStmt *ddl_take_settings(Node *stmt, Oid role);
 /*
  * Lets any role store the statement's settings of libraries that are not loaded. Pass the result to
  * the second function afterward, also after an error.

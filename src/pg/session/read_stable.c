@@ -58,6 +58,7 @@ Datum read_stable_wrap_call(WatchedCall *call)
 {
 	if (has_several_groups() && !IsolationUsesXactSnapshot() && ActiveSnapshotSet() &&
 		GetActiveSnapshot()->speculativeToken != READ_NEEDS_ALL_GROUPS &&
+		(read_view_is_needed() || !read_snapshot_is_marked(GetActiveSnapshot())) &&
 		read_view_of(GetActiveSnapshot()) == NULL && is_stable_user_code(call->function, true))
 		GetActiveSnapshot()->speculativeToken = READ_NEEDS_ALL_GROUPS;
 	return function_calls_continue(call);

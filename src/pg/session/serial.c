@@ -92,15 +92,15 @@ is_key_check(EState *estate)
 }
 
 /*
- * Queries of foreign keys that look for referencing rows bring a snapshot to compare with, and so do the actions of a rule that they fire. The locks that
- * stand in for their reads would end with a subtransaction, although the transaction has learned something.
+ * Queries of foreign keys that look for referencing rows bring a snapshot to compare with, and so do the actions of a rule that they fire. In a
+ * subtransaction their reads are noted all the same, because a rollback would end the locks that stand in for them.
  */
 static bool
 is_of_foreign_key(EState *estate)
 {
 	const PlannedStmt *plan = estate->es_plannedstmt;
 
-	return !IsSubTransaction() && ((estate->es_crosscheck_snapshot != InvalidSnapshot && plan->canSetTag && plan->subplans == NIL) || is_key_check(estate));
+	return (estate->es_crosscheck_snapshot != InvalidSnapshot && plan->canSetTag && plan->subplans == NIL) || is_key_check(estate);
 }
 
 /* An integer as the index's type has it. False: another type, or out of its range, so no row has it. */
@@ -483,8 +483,8 @@ run_and_note(PlanState *node)
 		become(node, *original_of(node));
 		return node->ExecProcNodeReal(node);
 	}
-	slot = run_covered(node, !foreign_key);
-	if (foreign_key && (!TupIsNull(slot) || node->state->es_crosscheck_snapshot != InvalidSnapshot))
+	slot = run_covered(node, !foreign_key || IsSubTransaction());
+	if (foreign_key && (!TupIsNull(slot) || (node->state->es_crosscheck_snapshot != InvalidSnapshot && !IsSubTransaction())))
 		return slot;
 	work = AllocSetContextCreate(CurrentMemoryContext, "nodedb look-up", ALLOCSET_SMALL_SIZES);
 	caller = MemoryContextSwitchTo(work);
@@ -530,8 +530,10 @@ covered_seq_scan(NodeWrapper *wrapper)
 	tableam_scan_cover = (ScanCover) {RelationGetRelid(rel), false};
 	slot = node_wrapper_read(wrapper);
 	tableam_scan_cover = outer;
-	if (TupIsNull(slot) && wrapper->node->state->es_crosscheck_snapshot == InvalidSnapshot)
+	if (TupIsNull(slot) && (wrapper->node->state->es_crosscheck_snapshot == InvalidSnapshot || IsSubTransaction()))
 		readset_relation(rel);
+	else if (!TupIsNull(slot) && IsSubTransaction())
+		readset_row(rel, ((ScanState *) wrapper->node)->ss_ScanTupleSlot);
 	return slot;
 }
 

@@ -9,6 +9,7 @@
 #include "internal.h"
 #include "operate/compare/vote.h"
 #include "shmem.h"
+#include "state/member/node_properties.h"
 #include "state/replica/replica_status.h"
 
 #include "catalog/pg_type.h"
@@ -54,7 +55,7 @@ static bool is_tied(const CompareRange *table, NdNodeId party)
 				 " AND (NOT EXISTS (SELECT FROM h"
 				 "  WHERE can_vote AND node_id NOT IN (d.node_id, d.other_node))"
 				 " OR EXISTS (SELECT FROM nodedb.repairs WHERE schema = $1 AND table_name = $2"
-				 "  AND error = $4))",
+				 "  AND error = $4 AND node_id IN (SELECT node_id FROM h)))",
 				 vote_holders_query(table)),
 		ARGUMENTS(ARGUMENT_TEXT(table->schema), ARGUMENT_TEXT(table->table),
 				  ARGUMENT_INT4((int32) party), ARGUMENT_TEXT(VOTE_NO_MAJORITY_ERROR)),
@@ -136,6 +137,7 @@ static void refuse_suspect(void *arg)
 void ties_refuse_source(Oid relid)
 {
 	ties_refuse_tables(list_make1_oid(relid));
-	if (findings_may_exist())
+	/* No vote is held while the nodes have different versions of the extension. */
+	if (findings_may_exist() && node_properties_agree(PROPERTY_EXTENSION))
 		session_internal(refuse_suspect, &relid);
 }

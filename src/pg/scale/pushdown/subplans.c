@@ -49,6 +49,8 @@ static List *list_expressions(const Plan *plan)
 	const ModifyTable *modify = (const ModifyTable *) plan;
 	List *lists = list_make2(plan->targetlist, plan->qual);
 
+	if (IsA(plan, HashJoin))
+		lists = lappend(lists, ((const HashJoin *) plan)->hashclauses);
 	if (plan_walk_is_join(plan))
 		return lappend(lists, ((const Join *) plan)->joinqual);
 	if (IsA(plan, ModifyTable))
