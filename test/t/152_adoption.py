@@ -215,6 +215,20 @@ def writers_pass_a_conversion_that_waits_for_a_long_transaction(_):
 
 
 @test
+def an_adopted_invalid_index_does_not_become_valid_on_one_node(_):
+    with Cluster(nodes=1, initialize=False) as c:
+        c.execute(1, "CREATE TABLE t AS SELECT 1 AS n FROM generate_series(1, 2)")
+        fails("23505", c.execute, 1, "CREATE UNIQUE INDEX CONCURRENTLY once ON t (n)")
+        c.execute(1, ADOPT % "NULL")
+        c.execute(1, "DELETE FROM t")
+        fails("55006", c.execute, 1, "REINDEX INDEX once")
+        for command in "REINDEX TABLE t", "VACUUM FULL t", "TRUNCATE t":
+            c.execute(1, command)
+            equal(c.value(1, "SELECT indisvalid FROM pg_index WHERE indrelid = 't'::regclass"), "f")
+        c.execute(1, "DROP INDEX once; CREATE UNIQUE INDEX once ON t (n)")
+
+
+@test
 def adopting_and_leaving_fail_if_they_wait_for_a_transaction_that_waits_for_the_caller(_):
     """They first wait for writers, then for the table's lock, and at last for readers."""
     insert = "INSERT INTO t VALUES (1)"

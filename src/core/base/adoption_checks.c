@@ -82,7 +82,7 @@ const AdoptionCheck adoption_checks[] = {
 	{"limited", false,
 	 DESCRIBE "pg_catalog.pg_class c JOIN pg_catalog.pg_index i ON i.indexrelid = c.oid"
 			  " WHERE NOT i.indisvalid AND c.relkind = 'i'",
-	 "It is invalid, and other nodes get it in that state. Drop it or rebuild it first."},
+	 "It is invalid, and cannot be rebuilt in a cluster. Drop it or rebuild it first."},
 	{"limited", true,
 	 "SELECT format('subscription %I', subname) FROM pg_catalog.pg_subscription"
 	 " WHERE subtwophasestate <> 'd'",

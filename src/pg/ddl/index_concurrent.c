@@ -126,6 +126,7 @@
 
 #define LOCK_CHECK_MS 100
 #define POLL_MS 100
+#define RETRY_PAUSE_MAX_MS 500
 #define INVALID_POLLS 10
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
@@ -546,10 +547,13 @@ static bool is_worth_retrying(const Build *b, int code)
 			(code == ERRCODE_QUERY_CANCELED || code == ERRCODE_LOCK_NOT_AVAILABLE));
 }
 
-/* A query of ours in a transaction of its own; a conflict is tried again. */
+/*
+ * Runs a query in a transaction of its own, and retries after a conflict. Each attempt adds an entry
+ * to the log, and on a node that is stuck all of them conflict, so the pause grows.
+ */
 static void in_own_transaction(void (*run)(void *arg), Build *b)
 {
-	for (;;)
+	for (volatile long pause_ms = 0;; pause_ms = Min(2 * pause_ms + 1, RETRY_PAUSE_MAX_MS))
 	{
 		volatile bool done = true;
 
@@ -572,6 +576,7 @@ static void in_own_transaction(void (*run)(void *arg), Build *b)
 		MemoryContextSwitchTo(b->context);
 		if (done)
 			return;
+		pg_usleep(pause_ms * 1000);
 	}
 }
 

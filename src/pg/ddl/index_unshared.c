@@ -166,6 +166,18 @@ static void mark_existing(Oid index, bool is_build)
 	CommandCounterIncrement();
 }
 
+void index_unshared_mark_invalid(Oid table)
+{
+	Relation rel = table_open(table, NoLock);
+	List *indexes = RelationGetIndexList(rel);
+	ListCell *cell;
+
+	table_close(rel, NoLock);
+	foreach (cell, indexes)
+		if (!get_index_isvalid(lfirst_oid(cell)) && !get_rel_relispartition(lfirst_oid(cell)))
+			mark_existing(lfirst_oid(cell), false);
+}
+
 void index_unshared_unmark(Oid index)
 {
 	if (!index_is_unshared(index))
@@ -357,7 +369,7 @@ void index_unshared_refuse(Oid relid)
 					get_rel_name(relid)),
 			 index_unshared_is_build(relid)
 				 ? errdetail("The index is being built or removed concurrently.")
-				 : errdetail("The index belongs to a running or failed REINDEX CONCURRENTLY, or "
+				 : errdetail("The index belongs to a running or failed concurrent command, or "
 							 "was created with nodedb.replicate_ddl = off."),
 			 index_unshared_is_build(relid)
 				 ? errhint("Retry when the index has left nodedb.index_builds.")

@@ -21,6 +21,8 @@ extern bool index_unshared_is_unfinished(Oid relid);
 extern void index_unshared_refuse(Oid relid);
 /* Drop all unshared indexes of a locked table that a replayed command is about to shard. */
 extern void index_unshared_drop_all(Oid table);
+/* For a table that is being adopted. A rebuild would make such an index valid on one node only. */
+extern void index_unshared_mark_invalid(Oid table);
 /* Make it an ordinary index. */
 extern void index_unshared_unmark(Oid index);
 

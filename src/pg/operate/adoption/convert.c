@@ -18,6 +18,7 @@
 #include "ddl/access_method.h"
 #include "ddl/database/database_setup.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/index_unshared.h"
 #include "sequence/sequence.h"
 #include "state/worker/background.h"
 #include "state/worker/databases_run.h"
@@ -328,6 +329,7 @@ static void adopt_relation(Oid relid)
 		return;
 	ddl_switch_access_method(relid, true);
 	ddl_name_indexes(relid);
+	index_unshared_mark_invalid(relid);
 }
 
 /* Returns the highest OID of the batch, or InvalidOid if it was empty. */
