@@ -650,6 +650,19 @@ def a_cascade_does_not_drop_a_table_for_its_distribution_column(c):
 
 
 @test
+def changes_that_would_miss_the_shards_or_stored_rows_are_refused(c):
+    trigger = ("CREATE OR REPLACE TRIGGER once BEFORE UPDATE ON inner_one FOR EACH %s"
+               " EXECUTE FUNCTION suppress_redundant_updates_trigger()")
+    c.execute(1, "CREATE TABLE inner_one (k int); CREATE TABLE outer_one (r inner_one)")
+    c.execute(1, "SELECT nodedb.create_distributed_table('inner_one', 'k', 2)")
+    for level in "STATEMENT", "STATEMENT", "ROW", "ROW":
+        c.execute(2, trigger % level)
+    fails("0A000", c.execute, 2, trigger % "STATEMENT")
+    fails("0A000", c.execute, 2, "ALTER TABLE inner_one ADD n int DEFAULT 5")
+    c.execute(2, "ALTER TABLE inner_one ADD n int; DROP TABLE outer_one, inner_one")
+
+
+@test
 def grouping_by_a_cast_of_the_key_unites_the_shards(c):
     c.execute(1, """CREATE TABLE padded AS SELECT rpad('a', g % 8 + 1) AS k
                     FROM generate_series(1, 800) g""")

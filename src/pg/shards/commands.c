@@ -8,10 +8,13 @@
  */
 #include "as_table.h"
 
+#include "ddl/results.h"
 #include "arrays/enum_key.h"
 #include "catalog_view.h"
 #include "ddl/hidden_keys.h"
 #include "shard_tree.h"
+#include "util/catalog_scan.h"
+#include "util/process_mode.h"
 #include "shards.h"
 
 #include "access/reloptions.h"
@@ -22,9 +25,11 @@
 #include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_trigger.h"
 #include "commands/comment.h"
 #include "commands/defrem.h"
 #include "commands/tablecmds.h"
+#include "commands/trigger.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "utils/acl.h"
@@ -427,6 +432,42 @@ static void restore_replica_identity(const UtilityCall *call, Oid relid)
 	}
 }
 
+/* PostgreSQL would leave the shards' copies of the row trigger, which keep firing. */
+static void check_replaced_trigger(const CreateTrigStmt *stmt)
+{
+	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+	Oid trigger = is_sharded(relid) ? get_trigger_oid(relid, stmt->trigname, true) : InvalidOid;
+	SysScanDesc scan = catalog_scan_dependents(TriggerRelationId, trigger);
+	bool has_copies = OidIsValid(trigger) && systable_getnext(scan) != NULL;
+
+	catalog_scan_end(scan);
+	if (has_copies)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot replace a row trigger of sharded table \"%s\" with a statement trigger",
+					get_rel_name(relid)),
+			 errhint("Drop the trigger first, in the same transaction.")));
+}
+
+/* PostgreSQL checks only the shards' row types. Stored values of the table's would show NULL. */
+static void check_new_defaults(const AlterTableStmt *stmt)
+{
+	ListCell *cell;
+
+	foreach (cell, stmt->cmds)
+	{
+		const AlterTableCmd *cmd = lfirst(cell);
+		Oid relid;
+
+		if (cmd->subtype != AT_AddColumn || results_value_clause((ColumnDef *) cmd->def) == NULL)
+			continue;
+		relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+		if (is_sharded(relid) && get_attnum(relid, ((ColumnDef *) cmd->def)->colname) <= 0)
+			find_composite_type_dependencies(get_rel_type_id(relid), NULL, get_rel_name(relid));
+	}
+}
+
 void shard_commands_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
@@ -437,6 +478,11 @@ void shard_commands_utility(UtilityCall *call)
 	CommandId first = GetCurrentCommandId(false);
 	ListCell *cell;
 
+	if (!apply_active && IsA(stmt, CreateTrigStmt) && ((CreateTrigStmt *) stmt)->replace &&
+		!((CreateTrigStmt *) stmt)->row)
+		check_replaced_trigger((CreateTrigStmt *) stmt);
+	if (!apply_active && IsA(stmt, AlterTableStmt))
+		check_new_defaults((AlterTableStmt *) stmt);
 	hidden_keys_free_names(stmt);
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
 		is_done =
