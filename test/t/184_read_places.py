@@ -245,6 +245,16 @@ def statement_reads_under_one_snapshot(c):
 
 
 @test
+def reads_are_certified_if_read_only_comes_after_the_snapshot(c):
+    """The snapshot was not taken at one place of the groups' order, as for READ ONLY."""
+    for late in "", "SET TRANSACTION READ ONLY":
+        with c.connect(HERE) as reader:
+            reader.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE a; TABLE b; " + late)
+            c.execute(HERE, TRANSFER)
+            fails("40001", reader.execute, "COMMIT")
+
+
+@test
 def transaction_reads_under_one_snapshot(c):
     for mode in ("REPEATABLE READ", "SERIALIZABLE READ ONLY DEFERRABLE"):
         def late_reads(reader, writer, mode=mode):

@@ -80,6 +80,8 @@ static ReadGroups waited_groups;
 static LocalTransactionId settled_lxid = InvalidLocalTransactionId;
 /* The transaction whose snapshot stands at one place of the order of all groups. */
 static LocalTransactionId fenced_lxid = InvalidLocalTransactionId;
+/* The transaction that was not yet READ ONLY when its snapshot was settled. */
+static LocalTransactionId writable_lxid = InvalidLocalTransactionId;
 /* SERIALIZABLE: the transaction whose snapshot shows at least read_sampled; any other one shows read_seen. */
 static LocalTransactionId sampled_lxid = InvalidLocalTransactionId;
 static bool snapshot_imported = false;	/* by the transaction settled_lxid */
@@ -496,6 +498,8 @@ settle_transaction(QueryDesc *query)
 		snapshot_imported = true;
 		return;
 	}
+	if (!XactReadOnly)
+		writable_lxid = pg_lxid(MyProc);
 	if (read_view_is_needed() && read_partial_wants_cluster_snapshot(query))
 	{
 		if (!read_partial_settle(query))
@@ -587,7 +591,7 @@ read_committed_if_alone(void)
 bool
 read_needs_certifying(void)
 {
-	return IsolationIsSerializable() && !XactReadOnly && fenced_lxid != pg_lxid(MyProc) &&
+	return IsolationIsSerializable() && (!XactReadOnly || writable_lxid == pg_lxid(MyProc)) && fenced_lxid != pg_lxid(MyProc) &&
 		nodedb_read_consistency >= READ_STRONG && pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_NONE;
 }
 
