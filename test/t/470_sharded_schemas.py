@@ -647,6 +647,12 @@ def a_cascade_does_not_drop_a_table_for_its_distribution_column(c):
         for command in "DOMAIN kinds.region", "SCHEMA kinds":
             fails("2BP01", c.execute, 2, "DROP %s CASCADE" % command)
         c.execute(2, "DROP SCHEMA kinds, app CASCADE")
+    c.execute(1, """CREATE TABLE base (a int); CREATE VIEW shape AS TABLE base;
+                    CREATE TABLE by_row (r shape)""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('by_row', 'r', 2)")
+    for command in "DROP TABLE base", "ALTER TABLE base DROP a":
+        fails("2BP01", c.execute, 2, command + " CASCADE")
+    c.execute(2, "DROP TABLE IF EXISTS absent, base, by_row CASCADE")
 
 
 @test

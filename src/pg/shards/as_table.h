@@ -18,8 +18,9 @@ extern bool listing_needs_real_catalogs(Query *query);
 
 /* ---- drops.c ---- */
 
-/* Runs a DROP that may cascade to a sharded table. Returns false, with nothing done, for others. */
-extern bool shard_drops_run_checked(struct UtilityCall *call);
+/* Call these around a command. The first returns the tables that it may cascade to. */
+extern List *shard_drops_begin(const Node *stmt);
+extern void shard_drops_check(const List *tables, const Node *stmt);
 
 /* ---- own_schema.c ---- */
 

@@ -1,16 +1,16 @@
 /*
  * drops.c: refuses a DROP that would discard rows only because their table is sharded.
  *
- * PostgreSQL decides what a command cascades to, so this runs the command and looks at the result.
+ * PostgreSQL decides what a command cascades to, so this looks at the result of the command.
  */
 #include "as_table.h"
 
-#include "hooks.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
 
 #include "access/xact.h"
 #include "catalog/dependency.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_partitioned_table.h"
 #include "commands/extension.h"
@@ -26,10 +26,23 @@ typedef struct Table
 	Oid parent;
 	Oid extension;
 	bool is_sharded; /* otherwise its partitions only may be shards */
-	int shard_count;
+	int shard_count; /* how many must remain */
 } Table;
 
-static List *list_tables(void)
+/* Whether the table is one of those that a DROP TABLE names. */
+static bool is_named(Oid relid, const Node *stmt)
+{
+	ListCell *cell;
+
+	if (IsA(stmt, DropStmt))
+		foreach (cell, ((const DropStmt *) stmt)->objects)
+			if (RangeVarGetRelid(makeRangeVarFromNameList(lfirst(cell)), NoLock, true) == relid)
+				return true;
+	return false;
+}
+
+/* A command that drops tables or columns reaches another table's key only through a row type. */
+static List *list_tables(const Node *stmt, bool is_about_tables)
 {
 	SysScanDesc scan = catalog_scan_all(PartitionedRelationId);
 	List *tables = NIL;
@@ -37,16 +50,23 @@ static List *list_tables(void)
 
 	while ((row = systable_getnext(scan)) != NULL)
 	{
-		Oid relid = ((Form_pg_partitioned_table) GETSTRUCT(row))->partrelid;
-		List *shards = shard_tree_possible_shards(relid, named_shards_were_attached(relid));
-		Table *table = palloc(sizeof(Table));
+		const FormData_pg_partitioned_table *key = (Form_pg_partitioned_table) GETSTRUCT(row);
+		Oid relid = key->partrelid;
+		List *shards;
+		Table *table;
 
+		if (is_about_tables &&
+			(get_atttype(relid, key->partattrs.values[0]) < FirstNormalObjectId ||
+			 is_named(relid, stmt)))
+			continue;
+		shards = shard_tree_possible_shards(relid, named_shards_were_attached(relid));
+		table = palloc(sizeof(Table));
 		if (shards == NIL || !nodedb_pg_class(relid, &table->form))
 			continue;
 		table->parent = shard_tree_parent(relid);
 		table->extension = getExtensionOfObject(RelationRelationId, relid);
 		table->is_sharded = shard_tree_is_sharded(relid);
-		table->shard_count = list_length(shards);
+		table->shard_count = is_about_tables ? 0 : list_length(shards);
 		tables = lappend(tables, table);
 	}
 	catalog_scan_end(scan);
@@ -93,29 +113,35 @@ static void check_table(const Table *table, const Node *stmt)
 						 "DROP TABLE to discard its rows. pg_partition_tree() lists the shards.")));
 }
 
-static bool may_reach_unnamed_tables(const Node *stmt)
+List *shard_drops_begin(const Node *stmt)
 {
 	const DropStmt *drop = (const DropStmt *) stmt;
-
-	return IsA(stmt, DropOwnedStmt) ||
-		   (IsA(stmt, DropStmt) && drop->behavior == DROP_CASCADE &&
-			drop->removeType != OBJECT_TABLE && drop->removeType != OBJECT_INDEX);
-}
-
-bool shard_drops_run_checked(UtilityCall *call)
-{
-	const Node *stmt = call->pstmt->utilityStmt;
-	List *tables = may_reach_unnamed_tables(stmt) ? list_tables() : NIL;
 	ListCell *cell;
 
-	if (tables == NIL)
-		return false;
-	utility_next(call);
-	CommandCounterIncrement();
+	if (IsA(stmt, DropOwnedStmt))
+		return list_tables(stmt, false);
+	if (IsA(stmt, DropStmt) && drop->behavior == DROP_CASCADE && drop->removeType != OBJECT_INDEX)
+		return list_tables(stmt, drop->removeType == OBJECT_TABLE);
+	if (IsA(stmt, AlterTableStmt))
+		foreach (cell, ((const AlterTableStmt *) stmt)->cmds)
+		{
+			const AlterTableCmd *cmd = lfirst(cell);
+
+			if (cmd->subtype == AT_DropColumn && cmd->behavior == DROP_CASCADE)
+				return list_tables(stmt, true);
+		}
+	return NIL;
+}
+
+void shard_drops_check(const List *tables, const Node *stmt)
+{
+	ListCell *cell;
+
+	if (tables != NIL)
+		CommandCounterIncrement();
 	/* Dropping a shard locks its table. Other sessions may be changing the remaining tables. */
 	foreach (cell, tables)
 		if (CheckRelationOidLockedByMe(((Table *) lfirst(cell))->form.oid, AccessExclusiveLock,
 									   false))
 			check_table(lfirst(cell), stmt);
-	return true;
 }

@@ -353,6 +353,7 @@ void shard_statements_utility(UtilityCall *call)
 	Node *stmt = call->pstmt->utilityStmt;
 	CopyStmt *copy = (CopyStmt *) stmt;
 	List *named = NIL;
+	List *endangered = NIL;
 	Oid altered = InvalidOid;
 
 	named_shards_check_command(call);
@@ -385,9 +386,9 @@ void shard_statements_utility(UtilityCall *call)
 	{
 		if (IsA(stmt, SecLabelStmt) && shard_dump_restore_label((SecLabelStmt *) stmt))
 			return;
-		if (shard_drops_run_checked(call) || named_shards_skips_drop(stmt) ||
-			own_access_restore(call))
+		if (named_shards_skips_drop(stmt) || own_access_restore(call))
 			return;
+		endangered = shard_drops_begin(stmt);
 		for (int i = 0; i < list_length(altered_tables(call)); i++)
 			remove_only(call, i);
 		if (IsA(stmt, IndexStmt))
@@ -402,6 +403,7 @@ void shard_statements_utility(UtilityCall *call)
 	}
 	shard_definitions_adapt(call);
 	utility_next(call);
+	shard_drops_check(endangered, stmt);
 	if (OidIsValid(altered))
 		shard_system_columns_check_altered(altered);
 	named_shards_warn(named);
