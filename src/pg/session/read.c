@@ -745,7 +745,7 @@ start_after_wait(QueryDesc *query, const ExecutorCall *call)
 
 	reader_called = false;
 	start_plan(query, call);
-	calls = reader_called;
+	calls = reader_called || (renewable && query->plannedstmt->resultRelations != NIL && concerned() && read_stable_is_called_for_rows(query));
 	reader_called = outer;
 	if (!calls || (call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
 		return calls;

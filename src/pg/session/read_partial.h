@@ -66,6 +66,8 @@ extern void read_remote_wait(NdGroupId group, ReadDemand demand);
 
 /* Keep the view that was made for a snapshot with READ_NEEDS_ALL_GROUPS beyond its first query. */
 extern void read_stable_keep(ReadView *view);
+/* Whether a started plan reads replicated tables and may call a STABLE function for a row it writes. */
+extern bool read_stable_is_called_for_rows(QueryDesc *query);
 
 /* ---- read_export.c ---- */
 

@@ -7,6 +7,9 @@
  * snapshot, and the first query takes a view of all groups, which outlives that query. Without a
  * replication factor, it waits for all groups, so that no later query replaces the snapshot.
  *
+ * The executor prepares CHECK constraints and triggers at the first row, when the statement's
+ * snapshot can no longer be replaced. Their STABLE functions are therefore looked up at the start.
+ *
  * Invariant: one view is kept for each depth of such calls, until the next one replaces it.
  */
 #include "read_partial.h"
@@ -21,7 +24,9 @@
 #include "access/xact.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
+#include "nodes/nodeFuncs.h"
 #include "utils/memutils.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
@@ -54,14 +59,63 @@ bool read_stable_wants_call(Oid function)
 	return has_several_groups() && is_stable_user_code(function, function_calls_is_next(function));
 }
 
+/* Without a view, a snapshot that a running query has registered must stay as it is. */
+static bool is_replaceable(Snapshot snapshot)
+{
+	return read_view_is_needed() ||
+		   (snapshot->regd_count == 0 && !read_snapshot_is_marked(snapshot));
+}
+
 Datum read_stable_wrap_call(WatchedCall *call)
 {
 	if (has_several_groups() && !IsolationUsesXactSnapshot() && ActiveSnapshotSet() &&
 		GetActiveSnapshot()->speculativeToken != READ_NEEDS_ALL_GROUPS &&
-		(read_view_is_needed() || !read_snapshot_is_marked(GetActiveSnapshot())) &&
-		read_view_of(GetActiveSnapshot()) == NULL && is_stable_user_code(call->function, true))
+		is_replaceable(GetActiveSnapshot()) && read_view_of(GetActiveSnapshot()) == NULL &&
+		is_stable_user_code(call->function, true))
 		GetActiveSnapshot()->speculativeToken = READ_NEEDS_ALL_GROUPS;
 	return function_calls_continue(call);
+}
+
+static bool is_stable_reader(Oid function, void *context)
+{
+	return function >= FirstNormalObjectId && is_stable_user_code(function, true);
+}
+
+static bool calls_stable_reader(Node *node, void *context)
+{
+	return node != NULL && (check_functions_in_node(node, is_stable_reader, context) ||
+							expression_tree_walker(node, calls_stable_reader, context));
+}
+
+static bool has_stable_reader(Relation rel)
+{
+	const TupleConstr *constraints = rel->rd_att->constr;
+
+	for (int i = 0; constraints != NULL && i < constraints->num_check; i++)
+		if (calls_stable_reader(stringToNode(constraints->check[i].ccbin), NULL))
+			return true;
+	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
+	{
+		const Trigger *trigger = &rel->trigdesc->triggers[i];
+
+		if (is_stable_reader(trigger->tgfoid, NULL) ||
+			(trigger->tgqual != NULL && calls_stable_reader(stringToNode(trigger->tgqual), NULL)))
+			return true;
+	}
+	return false;
+}
+
+bool read_stable_is_called_for_rows(QueryDesc *query)
+{
+	ReadGroups groups;
+	ListCell *cell;
+
+	if (!has_several_groups() || IsolationUsesXactSnapshot())
+		return false;
+	foreach (cell, query->estate->es_opened_result_relations)
+		if (has_stable_reader(lfirst_node(ResultRelInfo, cell)->ri_RelationDesc))
+			return read_plan_groups(query, &groups);
+	return false;
 }
 
 void read_stable_keep(ReadView *view)
