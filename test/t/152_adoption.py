@@ -219,6 +219,9 @@ def an_adopted_invalid_index_does_not_become_valid_on_one_node(_):
     with Cluster(nodes=1, initialize=False) as c:
         c.execute(1, "CREATE TABLE t AS SELECT 1 AS n FROM generate_series(1, 2)")
         fails("23505", c.execute, 1, "CREATE UNIQUE INDEX CONCURRENTLY once ON t (n)")
+        assert "once" in str(vars(fails("0A000", c.execute, 1, ADOPT % "NULL")))
+        c.execute(1, "DROP INDEX once")
+        fails("22012", c.execute, 1, "CREATE INDEX CONCURRENTLY once ON t ((1 / (n - 1)))")
         c.execute(1, ADOPT % "NULL")
         c.execute(1, "DELETE FROM t")
         fails("55006", c.execute, 1, "REINDEX INDEX once")

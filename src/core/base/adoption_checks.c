@@ -9,6 +9,11 @@
 	"c.relpersistence <> 't' AND (c.relkind = 'p' OR c.relkind = 'r' AND c.relam IN ("             \
 	"SELECT oid FROM pg_catalog.pg_am WHERE amname IN ('heap', 'nodedb')))"
 
+#define INVALID_INDEXES                                                                            \
+	DESCRIBE "pg_catalog.pg_class c JOIN pg_catalog.pg_index i ON i.indexrelid = c.oid"            \
+			 " WHERE NOT i.indisvalid AND c.relkind = 'i'"
+#define NEEDS_ONE_STATE "(i.indisunique OR i.indisexclusion OR c.relispartition)"
+
 #define IN_USER_SCHEMA "c.oid >= 16384 AND n.nspname !~ '^(nodedb$|pg_)'"
 #define XID_FUNCTIONS "'(txid_current|pg_current_xact_id|pg_current_snapshot)'"
 /* Matches their calls in a stored expression. Deparsing it would wait for the locks of its tables. */
@@ -51,6 +56,8 @@ const AdoptionCheck adoption_checks[] = {
 	 "pg_catalog.pg_extension c JOIN pg_catalog.pg_available_extensions() a ON a.name = c.extname"
 	 " WHERE c.extname = 'nodedb' AND c.extversion <> a.default_version",
 	 "It is not at its newest version. Run ALTER EXTENSION nodedb UPDATE."},
+	{"refused", false, INVALID_INDEXES " AND " NEEDS_ONE_STATE,
+	 "It is invalid, and could come to reject rows on some nodes only. Drop it or rebuild it."},
 	{"rewritten", false,
 	 "SELECT format('%s (%s)', pg_describe_object(c.tableoid, c.oid, 0), pg_size_pretty("
 	 "pg_relation_size(c.oid))) FROM pg_catalog.pg_class c"
@@ -79,9 +86,7 @@ const AdoptionCheck adoption_checks[] = {
 	 "Other nodes do not get it."},
 	{"local", true, DESCRIBE "pg_catalog.pg_tablespace c WHERE c.oid >= 16384",
 	 "Each node has its own tablespaces. Create it on a server before that server joins."},
-	{"limited", false,
-	 DESCRIBE "pg_catalog.pg_class c JOIN pg_catalog.pg_index i ON i.indexrelid = c.oid"
-			  " WHERE NOT i.indisvalid AND c.relkind = 'i'",
+	{"limited", false, INVALID_INDEXES " AND NOT " NEEDS_ONE_STATE,
 	 "It is invalid, and cannot be rebuilt in a cluster. Drop it or rebuild it first."},
 	{"limited", true,
 	 "SELECT format('subscription %I', subname) FROM pg_catalog.pg_subscription"
