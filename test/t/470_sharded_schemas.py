@@ -664,8 +664,11 @@ def changes_that_would_miss_the_shards_or_stored_rows_are_refused(c):
     for level in "STATEMENT", "STATEMENT", "ROW", "ROW":
         c.execute(2, trigger % level)
     fails("0A000", c.execute, 2, trigger % "STATEMENT")
-    fails("0A000", c.execute, 2, "ALTER TABLE inner_one ADD n int DEFAULT 5")
-    c.execute(2, "ALTER TABLE inner_one ADD n int; DROP TABLE outer_one, inner_one")
+    c.execute(1, "CREATE DOMAIN five AS int DEFAULT 5")
+    for column in "int DEFAULT 5", "five", "serial", "int GENERATED ALWAYS AS IDENTITY":
+        fails("0A000", c.execute, 2, "ALTER TABLE inner_one ADD n " + column)
+    c.execute(2, "ALTER TABLE inner_one ADD n int, ADD m int DEFAULT NULL")
+    c.execute(2, "DROP TABLE outer_one, inner_one; DROP DOMAIN five")
 
 
 @test

@@ -8,14 +8,14 @@
  */
 #include "as_table.h"
 
-#include "ddl/results.h"
 #include "arrays/enum_key.h"
 #include "catalog_view.h"
 #include "ddl/hidden_keys.h"
+#include "ddl/results.h"
 #include "shard_tree.h"
+#include "shards.h"
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
-#include "shards.h"
 
 #include "access/reloptions.h"
 #include "access/table.h"
@@ -32,6 +32,7 @@
 #include "commands/trigger.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
+#include "parser/parse_type.h"
 #include "utils/acl.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -450,6 +451,21 @@ static void check_replaced_trigger(const CreateTrigStmt *stmt)
 			 errhint("Drop the trigger first, in the same transaction.")));
 }
 
+/* Whether the new column gives existing rows a value. The serial types are not in the catalog. */
+static bool fills_rows(const ColumnDef *column)
+{
+	const Constraint *clause = results_value_clause(column);
+	Oid type = LookupTypeNameOid(NULL, column->typeName, true);
+	ListCell *cell;
+
+	foreach (cell, column->constraints)
+		if (lfirst_node(Constraint, cell)->contype == CONSTR_IDENTITY)
+			return true;
+	return !OidIsValid(type) || get_typdefault(type) != NULL ||
+		   (clause != NULL &&
+			!(IsA(clause->raw_expr, A_Const) && ((A_Const *) clause->raw_expr)->isnull));
+}
+
 /* PostgreSQL checks only the shards' row types. Stored values of the table's would show NULL. */
 static void check_new_defaults(const AlterTableStmt *stmt)
 {
@@ -460,10 +476,11 @@ static void check_new_defaults(const AlterTableStmt *stmt)
 		const AlterTableCmd *cmd = lfirst(cell);
 		Oid relid;
 
-		if (cmd->subtype != AT_AddColumn || results_value_clause((ColumnDef *) cmd->def) == NULL)
+		if (cmd->subtype != AT_AddColumn)
 			continue;
 		relid = RangeVarGetRelid(stmt->relation, NoLock, true);
-		if (is_sharded(relid) && get_attnum(relid, ((ColumnDef *) cmd->def)->colname) <= 0)
+		if (is_sharded(relid) && get_attnum(relid, ((ColumnDef *) cmd->def)->colname) <= 0 &&
+			fills_rows((ColumnDef *) cmd->def))
 			find_composite_type_dependencies(get_rel_type_id(relid), NULL, get_rel_name(relid));
 	}
 }
