@@ -147,19 +147,19 @@ def results_are_those_of_postgresql(c):
 
 @test
 def triggers_see_the_restart_where_postgresql_makes_it(c):
-    make(c, """CREATE TABLE seeded (id serial PRIMARY KEY); CREATE TABLE taken (id bigint);
+    make(c, """CREATE TABLE seeded (id serial PRIMARY KEY); CREATE TABLE seed_values (id bigint);
         CREATE FUNCTION seed() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
             BEGIN
                 IF TG_NARGS > 0 THEN INSERT INTO seeded DEFAULT VALUES; RAISE 'undo'; END IF;
             EXCEPTION WHEN raise_exception THEN RETURN NULL; END;
-            INSERT INTO seeded DEFAULT VALUES; INSERT INTO taken VALUES (lastval());
+            INSERT INTO seeded DEFAULT VALUES; INSERT INTO seed_values VALUES (lastval());
             RETURN NULL; END$$;
         CREATE TRIGGER early BEFORE TRUNCATE ON seeded EXECUTE FUNCTION seed();
         CREATE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed()""",
          "INSERT INTO seeded SELECT FROM generate_series(1, 50)")
     c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
     equal(c.value(3, "INSERT INTO seeded DEFAULT VALUES RETURNING id"), "2")
-    same_rows(c, "SELECT id FROM taken ORDER BY 1", [("1",), ("51",)])
+    same_rows(c, "SELECT id FROM seed_values ORDER BY 1", [("1",), ("51",)])
     make(c, "DROP TRIGGER early ON seeded",
          "CREATE OR REPLACE TRIGGER late AFTER TRUNCATE ON seeded EXECUTE FUNCTION seed('undo')")
     c.execute(2, "TRUNCATE seeded RESTART IDENTITY")
