@@ -250,7 +250,7 @@ def reads_are_certified_if_read_only_comes_after_the_snapshot(c):
     for late in "", "SET TRANSACTION READ ONLY":
         with c.connect(HERE) as reader:
             reader.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE a; TABLE b; " + late)
-            c.execute(HERE, TRANSFER)
+            c.execute(HERE, "UPDATE a SET v = v WHERE id = 1")
             fails("40001", reader.execute, "COMMIT")
 
 
