@@ -12,7 +12,7 @@
 #define INVALID_INDEXES                                                                            \
 	DESCRIBE "pg_catalog.pg_class c JOIN pg_catalog.pg_index i ON i.indexrelid = c.oid"            \
 			 " WHERE NOT i.indisvalid AND c.relkind = 'i'"
-#define NEEDS_ONE_STATE "(i.indisunique OR i.indisexclusion OR c.relispartition)"
+#define IS_CONSTRAINT_OR_PARTITION "(i.indisunique OR i.indisexclusion OR c.relispartition)"
 
 #define IN_USER_SCHEMA "c.oid >= 16384 AND n.nspname !~ '^(nodedb$|pg_)'"
 #define XID_FUNCTIONS "'(txid_current|pg_current_xact_id|pg_current_snapshot)'"
@@ -56,7 +56,7 @@ const AdoptionCheck adoption_checks[] = {
 	 "pg_catalog.pg_extension c JOIN pg_catalog.pg_available_extensions() a ON a.name = c.extname"
 	 " WHERE c.extname = 'nodedb' AND c.extversion <> a.default_version",
 	 "It is not at its newest version. Run ALTER EXTENSION nodedb UPDATE."},
-	{"refused", false, INVALID_INDEXES " AND " NEEDS_ONE_STATE,
+	{"refused", false, INVALID_INDEXES " AND " IS_CONSTRAINT_OR_PARTITION,
 	 "It is invalid, and could come to reject rows on some nodes only. Drop it or rebuild it."},
 	{"rewritten", false,
 	 "SELECT format('%s (%s)', pg_describe_object(c.tableoid, c.oid, 0), pg_size_pretty("
@@ -86,7 +86,7 @@ const AdoptionCheck adoption_checks[] = {
 	 "Other nodes do not get it."},
 	{"local", true, DESCRIBE "pg_catalog.pg_tablespace c WHERE c.oid >= 16384",
 	 "Each node has its own tablespaces. Create it on a server before that server joins."},
-	{"limited", false, INVALID_INDEXES " AND NOT " NEEDS_ONE_STATE,
+	{"limited", false, INVALID_INDEXES " AND NOT " IS_CONSTRAINT_OR_PARTITION,
 	 "It is invalid, and cannot be rebuilt in a cluster. Drop it or rebuild it first."},
 	{"limited", true,
 	 "SELECT format('subscription %I', subname) FROM pg_catalog.pg_subscription"

@@ -686,7 +686,7 @@ classify_index(DdlCommand *c)
 
 	if (stmt->if_not_exists && stmt->idxname != NULL)
 		namesake = get_relname_relid(stmt->idxname, get_rel_namespace(RangeVarGetRelid(stmt->relation, NoLock, true)));
-	/* This node is going to skip the command, and the others lack the reason. */
+	/* A node-local relation has the name, so this node skips the command. The others must not run it either. */
 	if (ddl_relation_scope(namesake) == DDL_NODE)
 		c->retry_fresh = true;
 	else if (add_range(c, stmt->relation))

@@ -155,7 +155,7 @@ extern void read_tids_planning(Query *query);
 
 /* ---- read_children.c ---- */
 
-/* If the query searches for the children of a NOT VALID foreign key, give the transaction a part in their groups. */
+/* If the query searches for the children of a foreign key, give the transaction a part in their groups. */
 extern void read_children_before_query(QueryDesc *query);
 
 /* ---- read.c ---- */

@@ -53,7 +53,7 @@ static bool has_several_groups(void)
 	return nodedb_shared != NULL && (read_view_is_needed() || placement_groups() > 1);
 }
 
-/* The planner would not inline an SQL function that is wanted. */
+/* An SQL function is hooked only when it is called, because the planner inlines no hooked one. */
 bool read_stable_wants_call(Oid function)
 {
 	return has_several_groups() && is_stable_user_code(function, function_calls_is_next(function));

@@ -25,7 +25,7 @@ typedef struct Table
 	FormData_pg_class form;
 	Oid parent;
 	Oid extension;
-	bool is_sharded; /* otherwise its partitions only may be shards */
+	bool is_sharded; /* false if its partitions may be the user's own */
 	int shard_count; /* how many must remain */
 } Table;
 

@@ -10,7 +10,7 @@
 
 /* Returns NULL if no parameter has this name. Only the record of a placeholder is ever freed. */
 extern struct config_generic *setting_search(const char *name);
-/* Raises an error instead. */
+/* Like setting_search(), but raises an error if there is no such parameter. */
 extern struct config_generic *setting_lookup(const char *name);
 /* Like GetConfigOption(), which would round a real number to six digits. Never NULL. */
 extern const char *setting_exact_value(const struct config_generic *setting);

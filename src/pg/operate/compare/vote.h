@@ -47,7 +47,7 @@ typedef struct Vote
 	bytea *source_rows;	 /* NULL unless the source is part of the majority */
 } Vote;
 
-/* The part of a query that lists the ranges which the node that is suspected has yet to settle. */
+/* FROM and WHERE clauses for the differing ranges that no repair or vote has closed. */
 #define UNREPAIRED_RANGES                                                                          \
 	" FROM nodedb.differing_ranges d LEFT JOIN nodedb.repairs r USING (node_id, schema,"           \
 	" table_name) WHERE d.number > coalesce(r.number, 0)"
