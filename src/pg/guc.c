@@ -21,12 +21,14 @@
 #include "state/member/zone.h"
 
 #include "shard_tree.h"
+#include "shmem.h"
 #include "stop_event.h"
 #include "state/commit/transaction_limits.h"
 
 #include <limits.h>
 
 #include "fmgr.h"
+#include "miscadmin.h"
 #include "utils/guc_tables.h"
 #include "utils/plancache.h"
 
@@ -117,6 +119,13 @@ check_idempotency_key(char **value, void **extra, GucSource source)
 		return true;
 	GUC_check_errdetail("An idempotency key can be at most %d bytes long.", IDEMPOTENCY_KEY_BYTES);
 	return false;
+}
+
+static void
+assign_settings_version(int value, void *extra)
+{
+	if (!IsUnderPostmaster && nodedb_shared != NULL)
+		nodedb_shared->postmaster_settings = value;
 }
 
 static void
@@ -353,7 +362,8 @@ static const Setting settings[] = {
 	{"nodedb.settings_version", PGC_SIGHUP, HIDDEN,
 	 "Shows the version of the cluster's settings that this node has loaded.",
 	 "nodedb writes it into postgresql.auto.conf. It is 0 unless the cluster shares its settings.",
-	 INT_VALUE(&settings_version, 0, 0, INT_MAX)},
+	 INT_VALUE(&settings_version, 0, 0, INT_MAX),
+	 .assign_int = assign_settings_version},
 	{"nodedb.tls_cert_file", PGC_POSTMASTER, GUC_SUPERUSER_ONLY,
 	 "Sets the file with this node's TLS certificate (PEM) for the node port.",
 	 "Nodes encrypt their traffic without it. To use your own certificates, set this file, "

@@ -284,6 +284,7 @@ typedef struct NodedbShared
 	ConditionVariable applied_cv;	/* the watermark of some group moved */
 
 	slock_t		read_lock;		/* of read_index.c; start_index of the groups; who is applier and who is guard */
+	volatile int postmaster_settings;	/* postmaster: its value of nodedb.settings_version */
 	pg_atomic_uint32 caught_up;	/* raft worker: since its start this server has shown every group's start_index (session/start.c) */
 
 	/* applier asks the raft worker where an entry stands */

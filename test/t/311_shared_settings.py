@@ -101,6 +101,18 @@ def a_reload_waits_for_other_nodes_if_its_own_has_just_reloaded(c: Cluster) -> N
 
 
 @test
+def a_worker_that_reloads_late_does_not_speak_for_its_server(c: Cluster) -> None:
+    """A process can handle the signal of an earlier reload after the file has changed again."""
+    c.execute(1, "ALTER SYSTEM SET geqo_generations = 6")
+    with c.connect(3) as session:
+        for pid, in session.execute("SELECT pid FROM pg_stat_activity WHERE backend_type"
+                                    " IN ('nodedb leases', 'nodedb sessions')"):
+            os.kill(int(pid), signal.SIGHUP)
+    alter(c, 1)
+    equal(show(c, 3, "geqo_generations"), "6")
+
+
+@test
 def concurrent_changes_wait_for_each_other(c: Cluster) -> None:
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda i: alter(c, i, "SET geqo_pool_size = %d" % i), c))

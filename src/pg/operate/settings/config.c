@@ -186,7 +186,10 @@ Config config_read(bool is_strict)
 
 int config_loaded_version(void)
 {
-	return pg_strtoint32(GetConfigOption(SETTINGS_VERSION, false, false));
+	int own = pg_strtoint32(GetConfigOption(SETTINGS_VERSION, false, false));
+	int postmaster = nodedb_shared->postmaster_settings;
+
+	return Min(own, postmaster);
 }
 
 static bool is_from_command_line(const struct config_generic *record)

@@ -58,7 +58,10 @@ extern List *config_plan(const Config *config, List *rows, int version);
 extern char *config_print(const Config *config, List *changes);
 /* Durably make these changes in postgresql.auto.conf. */
 extern void config_change(List *changes);
-/* The value of nodedb.settings_version in this process. */
+/*
+ * The version that both the postmaster and this process have loaded. Each reads the files by itself,
+ * so a process that handles a reload late can find a newer version than the postmaster did.
+ */
 extern int config_loaded_version(void);
 
 extern char *config_read_file(const char *path);

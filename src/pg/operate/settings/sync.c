@@ -20,6 +20,7 @@
 
 #include "miscadmin.h"
 #include "postmaster/interrupt.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 
 #define POLL_MS 5
@@ -66,6 +67,8 @@ void settings_shmem_init(void *at, bool found)
 	pg_atomic_init_u64(&shared->requested, 1);
 	pg_atomic_init_u64(&shared->handled, 0);
 	pg_atomic_init_u64(&shared->login_end_ms, 0);
+	nodedb_shared->postmaster_settings =
+		pg_strtoint32(GetConfigOption(SETTINGS_VERSION, false, false));
 }
 
 /* ---- requests ---- */
