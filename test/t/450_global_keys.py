@@ -72,8 +72,9 @@ def an_older_snapshot_keeps_its_rows(c):
 def a_local_row_needs_no_cluster_snapshot_unless_it_moves(c):
     c.execute(1, global_keys.RESET)
     with Sessions(c) as sessions:
-        reader, mover = sessions.on(HERE), sessions.on(HERE)
-        reader.run("SET plan_cache_mode = force_generic_plan;"
+        # The guess precedes the read wait, so this node must have applied the row already.
+        reader, mover = sessions.on(HERE, "TABLE bill"), sessions.on(HERE)
+        reader.run("SET plan_cache_mode = force_generic_plan; SET statement_timeout = '20s';"
                    "PREPARE one AS SELECT t FROM bill WHERE id = $1;"
                    "SET nodedb.stop_at = 'snapshot-taken'")
         equal(reader.run("EXECUTE one (2)"), [("2",)])
