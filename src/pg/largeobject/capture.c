@@ -62,6 +62,9 @@ PG_FUNCTION_INFO_V1(nodedb_lo_unlink);
 PG_FUNCTION_INFO_V1(nodedb_lo_function);
 PG_FUNCTION_INFO_V1(largeobject_get);
 PG_FUNCTION_INFO_V1(largeobject_export);
+PG_FUNCTION_INFO_V1(largeobject_read);
+PG_FUNCTION_INFO_V1(largeobject_seek);
+PG_FUNCTION_INFO_V1(largeobject_seek64);
 
 /* ---- the two tables ---- */
 
@@ -336,7 +339,7 @@ static Oid create_object(Oid object)
 
 /* ---- descriptors ---- */
 
-/* The object of each descriptor that lo_open() has returned in this transaction. */
+/* The object of each descriptor that lo_open() has opened for writing in this transaction. */
 static struct
 {
 	LocalTransactionId lxid;
@@ -362,7 +365,7 @@ static void note_opened(int fd, Oid object)
 	opened.objects[fd] = object;
 }
 
-/* Returns InvalidOid if the descriptor is invalid or was opened from C. */
+/* Returns InvalidOid if the descriptor is invalid, is read-only, or was opened from C. */
 static Oid object_of(int fd)
 {
 	return fd >= 0 && fd < opened.n && opened.lxid == pg_lxid(MyProc) ? opened.objects[fd]
@@ -475,14 +478,40 @@ Datum largeobject_export(PG_FUNCTION_ARGS)
 
 Datum nodedb_lo_open(PG_FUNCTION_ARGS)
 {
+	bool for_writing = (PG_GETARG_INT32(1) & INV_WRITE) != 0;
 	int fd;
 
 	function_check_original(fcinfo, F_LO_OPEN);
-	if ((PG_GETARG_INT32(1) & INV_WRITE) != 0)
+	if (for_writing)
 		read_function_await_latest();
 	fd = DatumGetInt32(call_reader(be_lo_open, fcinfo));
-	note_opened(fd, PG_GETARG_OID(0));
+	note_opened(fd, for_writing ? PG_GETARG_OID(0) : InvalidOid);
 	PG_RETURN_INT32(fd);
+}
+
+/* A descriptor for writing has no snapshot, and reads the latest contents. */
+Datum largeobject_read(PG_FUNCTION_ARGS)
+{
+	if (OidIsValid(object_of(PG_GETARG_INT32(0))))
+		read_function_await_latest();
+	return be_loread(fcinfo);
+}
+
+static Datum call_seek(PGFunction original, FunctionCallInfo fcinfo)
+{
+	if (OidIsValid(object_of(PG_GETARG_INT32(0))) && PG_GETARG_INT32(2) == SEEK_END)
+		read_function_await_latest();
+	return original(fcinfo);
+}
+
+Datum largeobject_seek(PG_FUNCTION_ARGS)
+{
+	return call_seek(be_lo_lseek, fcinfo);
+}
+
+Datum largeobject_seek64(PG_FUNCTION_ARGS)
+{
+	return call_seek(be_lo_lseek64, fcinfo);
 }
 
 Datum nodedb_lowrite(PG_FUNCTION_ARGS)

@@ -43,7 +43,8 @@ extern Replacement nodedb_nextval, nodedb_currval, nodedb_lastval, nodedb_setval
 /* largeobject/capture.c */
 extern Replacement nodedb_lo_create, nodedb_lo_creat, nodedb_lo_import, nodedb_lo_from_bytea,
 	nodedb_lo_put, nodedb_lo_open, nodedb_lo_truncate, nodedb_lo_truncate64, nodedb_lo_unlink,
-	nodedb_lowrite, largeobject_get, largeobject_export;
+	nodedb_lowrite, largeobject_get, largeobject_export, largeobject_read, largeobject_seek,
+	largeobject_seek64;
 /* advisory/functions.c */
 extern Replacement nodedb_advisory_lock, nodedb_advisory_lock_shared, nodedb_try_advisory_lock,
 	nodedb_try_advisory_lock_shared, nodedb_advisory_xact_lock, nodedb_advisory_xact_lock_shared,
@@ -108,6 +109,9 @@ static const Redirection redirections[] = {
 	{F_LO_GET_OID, largeobject_get, SINCE_0_2},
 	{F_LO_GET_OID_INT8_INT4, largeobject_get, SINCE_0_2},
 	{F_LO_EXPORT, largeobject_export, SINCE_0_2},
+	{F_LOREAD, largeobject_read, SINCE_0_2},
+	{F_LO_LSEEK, largeobject_seek, SINCE_0_2},
+	{F_LO_LSEEK64, largeobject_seek64, SINCE_0_2},
 	{F_LOWRITE, nodedb_lowrite, SINCE_0_2},
 	{F_PG_ADVISORY_LOCK_INT8, nodedb_advisory_lock, SINCE_0_4},
 	{F_PG_ADVISORY_LOCK_INT4_INT4, nodedb_advisory_lock, SINCE_0_4},
