@@ -122,6 +122,7 @@ static void at_subxact(SubXactEvent event, SubTransactionId mine, SubTransaction
 	ordered_at_subxact(event);					/* batches of sequence values */
 	staged_at_subxact(event);					/* sequence leases */
 	session_at_subxact(event, mine);			/* the write set and the cluster locks */
+	read_snapshot_at_subxact(event);			/* the level of the active snapshot */
 	read_view_at_subxact(event, mine);			/* read views */
 	redo_at_subxact(event);						/* requests that can be repeated */
 	remote_at_subxact(event);					/* the branches' savepoints */

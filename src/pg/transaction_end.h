@@ -68,6 +68,7 @@ extern void direct_heap_at_subxact(SubXactEvent event);
 extern void gather_at_subxact(SubXactEvent event, SubTransactionId mine);
 extern void largeobject_at_subxact(SubXactEvent event);
 extern void ordered_at_subxact(SubXactEvent event);
+extern void read_snapshot_at_subxact(SubXactEvent event);
 extern void read_view_at_subxact(SubXactEvent event, SubTransactionId mine);
 extern void redo_at_subxact(SubXactEvent event);
 extern void remote_at_subxact(SubXactEvent event);

@@ -158,4 +158,54 @@ def an_unrelated_commit_does_not_fail_the_first_read(c):
                            lambda s, first=first: read_after(s, first), "SERIALIZABLE"), "1")
 
 
+@test
+def a_function_can_catch_an_error_after_its_first_read(c):
+    """The read replaces a snapshot that the caller has pushed outside the subtransaction."""
+    make(c, *(f"""CREATE FUNCTION {name}() RETURNS int {volatility} LANGUAGE plpgsql AS
+        'DECLARE n int; BEGIN n := {read}; n := n / 0; EXCEPTION WHEN division_by_zero
+         THEN RETURN n; END'""" for name, volatility, read in (
+            ("caught", "STABLE", "(TABLE t)"), ("folded", "IMMUTABLE", "(TABLE t)"),
+            ("of_object", "IMMUTABLE", "length(lo_get(20))"))),
+         "SELECT lo_from_bytea(20, 'a')", "CREATE PROCEDURE echo(INOUT int) LANGUAGE plpgsql"
+         " AS 'BEGIN $1 := $1; END'")
+    for level in "READ COMMITTED", "REPEATABLE READ":
+        for sql in ("SELECT count(*) FROM t WHERE v = caught()", "SELECT folded()",
+                    "SELECT of_object()", "CALL echo(caught())"):
+            equal(while_behind(c, "INSERT INTO other DEFAULT VALUES",
+                               lambda s, sql=sql: s.value(sql), level), "1", sql)
+
+
+@test
+def a_loop_and_its_body_share_the_snapshot_of_a_stable_function(c):
+    make(c, "CREATE TABLE counter AS SELECT 0 AS n",
+         """CREATE FUNCTION drift() RETURNS int STABLE LANGUAGE plpgsql AS
+            'DECLARE r record; BEGIN FOR r IN TABLE counter LOOP
+             PERFORM pg_advisory_xact_lock_shared(1); RETURN (TABLE counter) - r.n; END LOOP; END'""")
+    with c.connect(2) as reader, c.connect(2) as holder:
+        for session in reader, holder:
+            session.execute("SET nodedb.advisory_locks = local")
+        holder.execute("SELECT pg_advisory_lock(1)")
+        with paused(c, 2, "applier"):
+            c.execute(1, "UPDATE counter SET n = 1")
+            reader.send("DO 'BEGIN ASSERT drift() = 0; END'")
+            poll("the read wait", lambda: local(
+                c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+                " AND wait_event_type = 'Extension'", reader.pid), SECONDS)
+        poll("the lock wait", lambda: holder.execute(
+            "SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", reader.pid), SECONDS)
+        holder.execute("UPDATE counter SET n = 2")
+        holder.execute("SELECT pg_advisory_unlock(1)")
+        reader.result()
+
+
+@test
+def a_descriptor_for_writing_reads_the_latest_contents(c):
+    c.execute(1, "SELECT lo_create(21)")
+    opened = f"READ COMMITTED; SELECT lo_open(21, {READ | WRITE})"
+    equal(while_behind(c, "SELECT lo_put(21, 0, 'a')", lambda s: call(s, LOREAD, 0, 9), opened),
+          b"a")
+    equal(while_behind(c, "SELECT lo_put(21, 1, 'b')",
+                       lambda s: s.value(f"SELECT lo_lseek64(0, 0, {SEEK_END})"), opened), "2")
+
+
 main()

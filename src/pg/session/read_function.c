@@ -43,12 +43,22 @@ static void drop_finished_portal(void)
 
 void read_function_begin(void)
 {
+	int level;
+
 	if (!can_settle())
 		return;
 	drop_finished_portal();
-	PopActiveSnapshot();
-	read_settle();
-	PushActiveSnapshot(GetTransactionSnapshot());
+	level = read_snapshot_pop();
+	PG_TRY();
+	{
+		read_settle();
+	}
+	PG_FINALLY();
+	{
+		/* A function may catch the error, and its caller then pops the snapshot. */
+		read_snapshot_push(GetTransactionSnapshot(), level);
+	}
+	PG_END_TRY();
 }
 
 void read_function_await_latest(void)

@@ -251,6 +251,9 @@ extern void read_schema_after_abort(void);
  * it; harmless: references to the snapshot that no reader holds
  */
 extern bool read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless);
+/* Pop the active snapshot, and return the transaction nesting level at which to push a copy of its replacement. */
+extern int	read_snapshot_pop(void);
+extern void read_snapshot_push(Snapshot source, int level);
 /* Exchange it for one taken now; only after read_can_renew_statement(). */
 extern void read_renew_statement(QueryDesc *query);
 /* Give the query a copy of `source`, or a new snapshot if that is NULL, at any isolation level. */

@@ -12,11 +12,14 @@
  */
 #include "read_internal.h"
 
+#include "transaction_end.h"
+
 #include "access/transam.h"
 #include "access/xact.h"
 #include "storage/predicate.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
+#include "utils/hsearch.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
@@ -34,23 +37,107 @@ read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless)
 	return s->regd_count == ours;
 }
 
+/*
+ * A function's EXCEPTION block can read under a snapshot that its caller has pushed. If the replacement belonged to the block's subtransaction,
+ * a rollback would pop it, and the caller would pop once too often. snapmgr.c hides the levels of its stack, so the level is noted in a field
+ * that PostgreSQL sets to 0 in every copy and reads only in its static snapshots.
+ */
+#define NOTED_LEVEL(snapshot) ((snapshot)->snapXactCompletionCount)
+
+void
+read_snapshot_at_subxact(SubXactEvent event)
+{
+	if (event == SUBXACT_EVENT_START_SUB && ActiveSnapshotSet() && NOTED_LEVEL(GetActiveSnapshot()) == 0)
+		NOTED_LEVEL(GetActiveSnapshot()) = GetCurrentTransactionNestLevel() - 1;
+}
+
+int
+read_snapshot_pop(void)
+{
+	Snapshot	s = GetActiveSnapshot();
+	int			level = GetCurrentTransactionNestLevel();
+
+	/* If it is on the stack twice, the note is about the lower place. */
+	if (NOTED_LEVEL(s) != 0 && s->active_count == 1)
+		level = Min(level, (int) NOTED_LEVEL(s));
+	PopActiveSnapshot();
+	return level;
+}
+
+void
+read_snapshot_push(Snapshot source, int level)
+{
+	PushActiveSnapshotWithLevel(source, level);
+	if (level < GetCurrentTransactionNestLevel())
+		NOTED_LEVEL(GetActiveSnapshot()) = level;
+}
+
+/* xmin stays, because snapmgr.c orders snapshots by it. Nothing below it is running in `source`. */
+static void
+overwrite_snapshot(Snapshot s, Snapshot source, uint32 view_id)
+{
+	s->speculativeToken = view_id;
+	if (source == NULL)
+		return;
+	s->xmax = TransactionIdPrecedes(source->xmax, s->xmin) ? s->xmin : source->xmax;
+	s->xip = source->xip;
+	s->xcnt = source->xcnt;
+	s->subxip = source->subxip;
+	s->subxcnt = source->subxcnt;
+	s->suboverflowed = source->suboverflowed;
+	s->takenDuringRecovery = source->takenDuringRecovery;
+}
+
+typedef struct Overwritten
+{
+	Snapshot	address;
+	Snapshot	contents;		/* owns the arrays of transaction IDs */
+} Overwritten;
+
+/* Nothing reports the end of a snapshot, so its new contents are freed when its address is used again. */
+static void
+overwrite_with_copy(Snapshot s, Snapshot source)
+{
+	static HTAB *overwritten;	/* in TopTransactionContext */
+	static LocalTransactionId overwritten_lxid = InvalidLocalTransactionId;
+	Snapshot	contents = read_snapshot_copy(source, TopTransactionContext);
+	Overwritten *entry;
+	bool		found;
+
+	if (overwritten_lxid != pg_lxid(MyProc))
+	{
+		HASHCTL		options = {.keysize = sizeof(Snapshot), .entrysize = sizeof(Overwritten), .hcxt = TopTransactionContext};
+
+		overwritten = hash_create("nodedb overwritten snapshots", 8, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		overwritten_lxid = pg_lxid(MyProc);
+	}
+	entry = hash_search(overwritten, &s, HASH_ENTER, &found);
+	if (found)
+		pfree(entry->contents);
+	entry->contents = contents;
+	overwrite_snapshot(s, contents, contents->speculativeToken);
+}
+
 static void
 exchange_statement(QueryDesc *query, Snapshot source)
 {
 	Snapshot	s = query->snapshot;
 	Portal		p = ActivePortal;
-	bool		of_portal = p != NULL && p->portalSnapshot == s && s->active_count == 1;
+	bool		of_portal = p != NULL && p->portalSnapshot == s;
 	CommandId	command = s->curcid;	/* a STABLE function of a utility command must not see that command's changes */
+	int			level;
 
-	UnregisterSnapshot(s);
-	PopActiveSnapshot();
-	if (of_portal)
+	/* A cursor has pushed its caller's snapshot again. The caller's later queries must see the same rows. */
+	if (s->active_count > 1)
 	{
-		PushActiveSnapshotWithLevel(source != NULL ? source : GetTransactionSnapshot(), p->createLevel);
-		p->portalSnapshot = GetActiveSnapshot();
+		overwrite_with_copy(s, source != NULL ? source : GetTransactionSnapshot());
+		return;
 	}
-	else
-		PushActiveSnapshot(source != NULL ? source : GetTransactionSnapshot());
+	UnregisterSnapshot(s);
+	level = read_snapshot_pop();
+	read_snapshot_push(source != NULL ? source : GetTransactionSnapshot(), of_portal ? p->createLevel : level);
+	if (of_portal)
+		p->portalSnapshot = GetActiveSnapshot();
 	GetActiveSnapshot()->curcid = command;
 	query->snapshot = RegisterSnapshot(GetActiveSnapshot());
 }
@@ -186,25 +273,10 @@ read_renew_active_snapshot(void)
 		read_renew_portal(ActivePortal);
 	else
 	{
-		PopActiveSnapshot();
-		PushActiveSnapshot(GetTransactionSnapshot());
-	}
-}
+		int			level = read_snapshot_pop();
 
-/* xmin stays, because snapmgr.c orders snapshots by it. Nothing below it is running in `source`. */
-static void
-overwrite_snapshot(Snapshot s, Snapshot source, uint32 view_id)
-{
-	s->speculativeToken = view_id;
-	if (source == NULL)
-		return;
-	s->xmax = TransactionIdPrecedes(source->xmax, s->xmin) ? s->xmin : source->xmax;
-	s->xip = source->xip;
-	s->xcnt = source->xcnt;
-	s->subxip = source->subxip;
-	s->subxcnt = source->subxcnt;
-	s->suboverflowed = source->suboverflowed;
-	s->takenDuringRecovery = source->takenDuringRecovery;
+		read_snapshot_push(GetTransactionSnapshot(), level);
+	}
 }
 
 void
@@ -248,6 +320,7 @@ read_renew_transaction(QueryDesc *query)
 	bool		had_portal = false;
 	bool		had_hold = false;
 	bool		alone;
+	int			level = 0;
 
 	/* What a SERIALIZABLE transaction wrote is tied to the snapshot that PostgreSQL's SSI keeps for it. */
 	if (IsInParallelMode() || (IsolationIsSerializable() && may_have_written()))
@@ -258,7 +331,7 @@ read_renew_transaction(QueryDesc *query)
 			query->snapshot->regd_count != 1)
 			return false;
 		UnregisterSnapshot(query->snapshot);
-		PopActiveSnapshot();
+		level = read_snapshot_pop();
 	}
 	if (p != NULL && p->portalSnapshot != NULL && ActiveSnapshotSet() && GetActiveSnapshot() == p->portalSnapshot)
 	{
@@ -290,7 +363,7 @@ read_renew_transaction(QueryDesc *query)
 	}
 	if (query != NULL)
 	{
-		PushCopiedSnapshot(GetTransactionSnapshot());
+		read_snapshot_push(GetTransactionSnapshot(), level);
 		UpdateActiveSnapshotCommandId();
 		query->snapshot = RegisterSnapshot(GetActiveSnapshot());
 	}
