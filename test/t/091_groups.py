@@ -720,12 +720,14 @@ def stable_functions_of_one_expression_share_a_snapshot(c):
 			   CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT false; END';
 			   CREATE TRIGGER b BEFORE INSERT ON fired FOR EACH ROW EXECUTE FUNCTION balanced();
 			   CREATE TRIGGER a AFTER INSERT ON chosen FOR EACH ROW WHEN (NEW.v + credit() <> 210) EXECUTE FUNCTION refuse()""")
-	for table in "checked", "fired", "chosen":
+	insert = "INSERT INTO %s SELECT v + length(pg_advisory_xact_lock_shared(1)::text) FROM debit"
+	execute = """PREPARE p(int) AS SELECT 1 / ($1 + v = 210)::int FROM debit; EXECUTE p(credit() + length(pg_advisory_xact_lock_shared(1)::text))"""
+	for sql in [execute] + [insert % table for table in ("checked", "fired", "chosen")]:
 		with c.connect(1) as writer, c.connect(1) as holder:
 			for session in writer, holder:
 				session.execute("SET nodedb.advisory_locks = local")
 			holder.execute("SELECT pg_advisory_lock(1)")
-			writer.send("INSERT INTO %s SELECT v + length(pg_advisory_xact_lock_shared(1)::text) FROM debit" % table)
+			writer.send(sql)
 			poll("the wait", lambda: holder.execute("SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", writer.pid))
 			c.execute(2, "UPDATE debit SET v = v - 10; UPDATE credit SET v = v + 10")
 			holder.execute("SELECT pg_advisory_unlock(1)")

@@ -236,11 +236,32 @@ def statement_reads_under_one_snapshot(c):
             PERFORM set_config('app.total', n::text, false); END $$""")
         return int(reader.value("SHOW app.total")) - int(reader.value("SELECT in_a() + in_b()"))
 
+    def difference(reader, writer, sql):
+        run_across_transfer(reader, writer, sql % "length(pg_advisory_xact_lock_shared(1)::text)")
+        return int(reader.value("SHOW app.total")) - int(reader.value("SELECT in_a() + in_b()"))
+
+    def nested_and_failing_functions(reader, writer):
+        return [difference(reader, writer, f"""DO $$ DECLARE n int; BEGIN
+            n := {first} + %s + {between} + in_b();
+            PERFORM set_config('app.total', n::text, false); END $$""")
+                for first, between in (("in_a()", "nested()"), ("caught()", "0"))]
+
+    def arguments_of_execute(reader, writer):
+        reader.execute("PREPARE note(int) AS"
+                       " SELECT set_config('app.total', ($1 + v)::text, false) FROM b WHERE id = 1")
+        return [difference(reader, writer, sql) for sql in (
+            "EXECUTE note(in_a() + %s)", "DO $$BEGIN EXECUTE 'EXECUTE note(in_a() + %s)'; END$$")]
+
+    c.execute(HERE, """CREATE FUNCTION nested() RETURNS int LANGUAGE plpgsql
+        AS 'BEGIN RETURN in_a() * 0; END';
+        CREATE FUNCTION caught() RETURNS int STABLE LANGUAGE plpgsql AS 'DECLARE n int; BEGIN
+        n := in_a(); n := n / 0; EXCEPTION WHEN division_by_zero THEN RETURN n; END'""")
     for table in "a", "b":
         c.execute(HERE, "CREATE FUNCTION in_%s() RETURNS int STABLE LANGUAGE sql AS '%s'"
                   % (table, ONE % table))
     for steps in (cursors, rescans, stable_function, stable_function_in_an_assignment,
-                  sql_functions_in_an_assignment):
+                  sql_functions_in_an_assignment, arguments_of_execute,
+                  nested_and_failing_functions):
         like_postgresql(c, steps)
 
 

@@ -413,10 +413,26 @@ read_may_let_go(QueryDesc *query)
 	return utility_depth == 0 && read_again_possible(query);
 }
 
+/* The references to a snapshot that no query holds. EXECUTE shares it with the hold snapshot of the portal around it. */
+static uint32
+count_idle_references(Snapshot s)
+{
+	return (utility_portal != NULL && utility_portal->holdSnapshot == s ? 1 : 0) + (s == nested_snapshot ? nested_registered : 0);
+}
+
+bool
+read_is_used_by_query(Snapshot s)
+{
+	return s->regd_count != count_idle_references(s);
+}
+
+/* Any further reference is that of an outer query, which has called a STABLE function. */
 bool
 read_is_renewable(QueryDesc *query)
 {
-	return read_can_renew_statement(query, utility_portal, query->snapshot == nested_snapshot ? nested_registered : 0);
+	Snapshot	s = query->snapshot;
+
+	return ActiveSnapshotSet() && GetActiveSnapshot() == s && query->crosscheck_snapshot == InvalidSnapshot && s->regd_count == count_idle_references(s) + 1;
 }
 
 /* Has a query under this snapshot nothing to wait for any more? */

@@ -171,6 +171,8 @@ extern void read_forget_waits(void);
 extern void read_before_statement(QueryDesc *query, bool must_read);
 /* READ COMMITTED: whether no outer query runs under this query's snapshot. */
 extern bool read_is_renewable(QueryDesc *query);
+/* Whether a started query reads under this snapshot. */
+extern bool read_is_used_by_query(Snapshot s);
 /* Whether read_again_later() is possible for this query. */
 extern bool read_may_let_go(QueryDesc *query);
 pg_noreturn extern void read_raise_old_snapshot(void);
@@ -246,15 +248,10 @@ extern void read_schema_after_abort(void);
 
 /* ---- read_snapshot.c ---- */
 
-/*
- * READ COMMITTED: may this query's snapshot be exchanged? No when an outer query runs under it too. utility: portal of the utility statement around
- * it; harmless: references to the snapshot that no reader holds
- */
-extern bool read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless);
 /* Pop the active snapshot, and return the transaction nesting level at which to push a copy of its replacement. */
 extern int	read_snapshot_pop(void);
 extern void read_snapshot_push(Snapshot source, int level);
-/* Exchange it for one taken now; only after read_can_renew_statement(). */
+/* READ COMMITTED: exchange the query's snapshot for one taken now; only if read_is_renewable(). */
 extern void read_renew_statement(QueryDesc *query);
 /* Give the query a copy of `source`, or a new snapshot if that is NULL, at any isolation level. */
 extern void read_replace_snapshot(QueryDesc *query, Snapshot source);

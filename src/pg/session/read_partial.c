@@ -380,7 +380,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 			return;
 		query->snapshot->speculativeToken = view->id;
 		if (is_of_function && !is_shared)
-			read_stable_keep(view);
+			read_stable_keep(view, query->snapshot);
 	}
 	check_groups(view, groups);
 	if (query->crosscheck_snapshot != InvalidSnapshot && IsolationUsesXactSnapshot())

@@ -65,7 +65,7 @@ extern void read_remote_wait(NdGroupId group, ReadDemand demand);
 /* ---- read_stable.c ---- */
 
 /* Keep the view that was made for a snapshot with READ_NEEDS_ALL_GROUPS beyond its first query. */
-extern void read_stable_keep(ReadView *view);
+extern void read_stable_keep(ReadView *view, Snapshot snapshot);
 /* Whether a started plan reads replicated tables and may call a STABLE function for a row it writes. */
 extern bool read_stable_is_called_for_rows(QueryDesc *query);
 

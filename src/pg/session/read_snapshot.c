@@ -24,19 +24,6 @@
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
-bool
-read_can_renew_statement(QueryDesc *query, Portal utility, uint32 harmless)
-{
-	Snapshot	s = query->snapshot;
-	uint32		ours;
-
-	if (!ActiveSnapshotSet() || GetActiveSnapshot() != s || query->crosscheck_snapshot != InvalidSnapshot)
-		return false;
-	/* EXECUTE shares it with the hold snapshot of the portal around it; any other reference is an outer query's (a STABLE function). */
-	ours = (utility != NULL && utility->holdSnapshot == s ? 2 : 1) + harmless;
-	return s->regd_count == ours;
-}
-
 /*
  * A function's EXCEPTION block can read under a snapshot that its caller has pushed. If the replacement belonged to the block's subtransaction,
  * a rollback would pop it, and the caller would pop once too often. snapmgr.c hides the levels of its stack, so the level is noted in a field

@@ -10,7 +10,7 @@
  * The executor prepares CHECK constraints and triggers at the first row, when the statement's
  * snapshot can no longer be replaced. Their STABLE functions are therefore looked up at the start.
  *
- * Invariant: one view is kept for each depth of such calls, until the next one replaces it.
+ * Invariant: a view is kept for at least as long as its snapshot is on the stack of active snapshots.
  */
 #include "read_partial.h"
 
@@ -25,12 +25,22 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "nodes/nodeFuncs.h"
+#include "storage/proc.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-static List *kept_ids; /* by depth, in TopMemoryContext; a view that has ended is ignored */
+typedef struct KeptView
+{
+	uint32 id;
+	Snapshot
+		snapshot; /* with one count in active_count, so that it is not freed when it is popped */
+} KeptView;
+
+/* In TopTransactionContext. Valid only in the transaction kept_lxid. */
+static List *kept_views;
+static LocalTransactionId kept_lxid = InvalidLocalTransactionId;
 
 static bool is_stable_user_code(Oid function, bool counts_sql)
 {
@@ -63,7 +73,7 @@ bool read_stable_wants_call(Oid function)
 static bool is_replaceable(Snapshot snapshot)
 {
 	return read_view_is_needed() ||
-		   (snapshot->regd_count == 0 && !read_snapshot_is_marked(snapshot));
+		   (!read_is_used_by_query(snapshot) && !read_snapshot_is_marked(snapshot));
 }
 
 Datum read_stable_wrap_call(WatchedCall *call)
@@ -118,14 +128,37 @@ bool read_stable_is_called_for_rows(QueryDesc *query)
 	return false;
 }
 
-void read_stable_keep(ReadView *view)
+static void release_finished_views(void)
 {
-	MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+	ListCell *cell;
 
-	while (list_length(kept_ids) <= function_call_depth)
-		kept_ids = lappend_oid(kept_ids, 0);
-	MemoryContextSwitchTo(caller);
+	if (kept_lxid != pg_lxid(MyProc))
+		kept_views = NIL;
+	kept_lxid = pg_lxid(MyProc);
+	foreach (cell, kept_views)
+	{
+		KeptView *kept = lfirst(cell);
+
+		if (kept->snapshot->active_count > 1)
+			continue;
+		kept->snapshot->active_count = 0;
+		if (kept->snapshot->regd_count == 0)
+			pfree(kept->snapshot);
+		read_view_release(kept->id);
+		pfree(kept);
+		kept_views = foreach_delete_current(kept_views, cell);
+	}
+}
+
+void read_stable_keep(ReadView *view, Snapshot snapshot)
+{
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	KeptView *kept = palloc(sizeof(KeptView));
+
+	release_finished_views();
+	*kept = (KeptView){view->id, snapshot};
+	kept_views = lappend(kept_views, kept);
 	view->hold_count++;
-	read_view_release(list_nth_oid(kept_ids, function_call_depth));
-	lfirst_oid(list_nth_cell(kept_ids, function_call_depth)) = view->id;
+	snapshot->active_count++;
+	MemoryContextSwitchTo(caller);
 }
