@@ -234,6 +234,7 @@ static const struct config_enum_entry read_bug_options[] = {
 	{"unattached_locks", READ_BUG_UNATTACHED_LOCKS, false},
 	{"any_term", READ_BUG_ANY_TERM, false},
 	{"no_expiry", READ_BUG_NO_EXPIRY, false},
+	{"always_renew", READ_BUG_ALWAYS_RENEW, false},
 	{NULL, 0, false}
 };
 

@@ -409,7 +409,7 @@ read_wait(const ReadGroups *wanted, bool lets_go)
 				return READ_IN_THE_WAY;
 			}
 	} while ((wanted->all && read_groups() > n) || replicas_change_count() != moves);
-	return beyond_seen(target) ? READ_RENEW : READ_SEEN;
+	return beyond_seen(target) || read_bug == READ_BUG_ALWAYS_RENEW ? READ_RENEW : READ_SEEN;
 }
 
 void
