@@ -180,7 +180,8 @@ def a_loop_and_its_body_share_the_snapshot_of_a_stable_function(c):
     make(c, "CREATE TABLE counter AS SELECT 0 AS n",
          """CREATE FUNCTION drift() RETURNS int STABLE LANGUAGE plpgsql AS
             'DECLARE r record; BEGIN FOR r IN TABLE counter LOOP
-             PERFORM pg_advisory_xact_lock_shared(1); RETURN (TABLE counter) - r.n; END LOOP; END'""")
+             PERFORM pg_advisory_xact_lock_shared(1); RETURN (TABLE counter) - r.n;
+             END LOOP; END'""")
     with c.connect(2) as reader, c.connect(2) as holder:
         for session in reader, holder:
             session.execute("SET nodedb.advisory_locks = local")

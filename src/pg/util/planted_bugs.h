@@ -33,7 +33,7 @@ typedef enum ReadBug
 	READ_BUG_UNATTACHED_LOCKS,
 	READ_BUG_ANY_TERM,
 	READ_BUG_NO_EXPIRY,
-	READ_BUG_ALWAYS_RENEW, /* harmless: every wait replaces the snapshot, as on a busy node */
+	READ_BUG_ALWAYS_RENEW,	/* harmless: every wait replaces the snapshot, as on a busy node */
 	READ_BUG_NO_SCHEMA_WAIT /* a node does not notice that it may have missed a schema change */
 } ReadBug;
 
