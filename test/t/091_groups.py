@@ -719,13 +719,18 @@ def stable_functions_of_one_expression_share_a_snapshot(c):
 			   CREATE FUNCTION balanced() RETURNS trigger STABLE LANGUAGE plpgsql AS 'BEGIN ASSERT NEW.v + (TABLE credit) = 210; RETURN NEW; END';
 			   CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ASSERT false; END';
 			   CREATE TRIGGER b BEFORE INSERT ON fired FOR EACH ROW EXECUTE FUNCTION balanced();
-			   CREATE TRIGGER a AFTER INSERT ON chosen FOR EACH ROW WHEN (NEW.v + credit() <> 210) EXECUTE FUNCTION refuse()""")
+			   CREATE TRIGGER a AFTER INSERT ON chosen FOR EACH ROW WHEN (NEW.v + credit() <> 210) EXECUTE FUNCTION refuse();
+			   CREATE TABLE routed (v int) PARTITION BY RANGE (v); CREATE TABLE routed_all PARTITION OF routed DEFAULT PARTITION BY LIST (v);
+			   CREATE TABLE routed_leaf PARTITION OF routed_all DEFAULT""")
 	insert = "INSERT INTO %s SELECT v + length(pg_advisory_xact_lock_shared(1)::text) FROM debit"
 	execute = """PREPARE p(int) AS SELECT 1 / ($1 + v = 210)::int FROM debit; EXECUTE p(credit() + length(pg_advisory_xact_lock_shared(1)::text))"""
-	for sql in [execute] + [insert % table for table in ("checked", "fired", "chosen")]:
+	for sql in [execute] + [insert % table for table in ("checked", "fired", "chosen", "routed")]:
 		with c.connect(1) as writer, c.connect(1) as holder:
 			for session in writer, holder:
 				session.execute("SET nodedb.advisory_locks = local")
+			if "routed" in sql:
+				writer.execute(sql)		# the session must later forget that it found no function
+				c.execute(1, "ALTER TABLE routed_leaf ADD CHECK (v + credit() = 210) NOT VALID")
 			holder.execute("SELECT pg_advisory_lock(1)")
 			writer.send(sql)
 			poll("the wait", lambda: holder.execute("SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", writer.pid))

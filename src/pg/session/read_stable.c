@@ -7,29 +7,24 @@
  * snapshot, and the first query takes a view of all groups, which outlives that query. Without a
  * replication factor, it waits for all groups, so that no later query replaces the snapshot.
  *
- * The executor prepares CHECK constraints and triggers at the first row, when the statement's
- * snapshot can no longer be replaced. Their STABLE functions are therefore looked up at the start.
- *
  * Invariant: a view is kept for at least as long as its snapshot is on the stack of active snapshots.
  */
 #include "read_partial.h"
 
 #include "read_internal.h"
+#include "row_functions.h"
 
 #include "hooks.h"
 #include "placement.h"
 #include "shmem.h"
 #include "util/function_calls.h"
+#include "util/user_code.h"
 
 #include "access/xact.h"
-#include "catalog/pg_language.h"
-#include "catalog/pg_proc.h"
-#include "nodes/nodeFuncs.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
 
 typedef struct KeptView
 {
@@ -42,22 +37,6 @@ typedef struct KeptView
 static List *kept_views;
 static LocalTransactionId kept_lxid = InvalidLocalTransactionId;
 
-static bool is_stable_user_code(Oid function, bool counts_sql)
-{
-	HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
-	Form_pg_proc form;
-	bool result;
-
-	if (!HeapTupleIsValid(tuple))
-		return false;
-	form = (Form_pg_proc) GETSTRUCT(tuple);
-	result = form->provolatile == PROVOLATILE_STABLE &&
-			 (counts_sql || form->prolang != SQLlanguageId) && form->prolang != ClanguageId &&
-			 form->prolang != INTERNALlanguageId;
-	ReleaseSysCache(tuple);
-	return result;
-}
-
 static bool has_several_groups(void)
 {
 	return nodedb_shared != NULL && (read_view_is_needed() || placement_groups() > 1);
@@ -66,7 +45,9 @@ static bool has_several_groups(void)
 /* An SQL function is hooked only when it is called, because the planner inlines no hooked one. */
 bool read_stable_wants_call(Oid function)
 {
-	return has_several_groups() && is_stable_user_code(function, function_calls_is_next(function));
+	Oid language = has_several_groups() ? user_code_stable_language(function) : InvalidOid;
+
+	return OidIsValid(language) && (language != SQLlanguageId || function_calls_is_next(function));
 }
 
 /* Without a view, a snapshot that a running query has registered must stay as it is. */
@@ -81,38 +62,9 @@ Datum read_stable_wrap_call(WatchedCall *call)
 	if (has_several_groups() && !IsolationUsesXactSnapshot() && ActiveSnapshotSet() &&
 		GetActiveSnapshot()->speculativeToken != READ_NEEDS_ALL_GROUPS &&
 		is_replaceable(GetActiveSnapshot()) && read_view_of(GetActiveSnapshot()) == NULL &&
-		is_stable_user_code(call->function, true))
+		OidIsValid(user_code_stable_language(call->function)))
 		GetActiveSnapshot()->speculativeToken = READ_NEEDS_ALL_GROUPS;
 	return function_calls_continue(call);
-}
-
-static bool is_stable_reader(Oid function, void *context)
-{
-	return function >= FirstNormalObjectId && is_stable_user_code(function, true);
-}
-
-static bool calls_stable_reader(Node *node, void *context)
-{
-	return node != NULL && (check_functions_in_node(node, is_stable_reader, context) ||
-							expression_tree_walker(node, calls_stable_reader, context));
-}
-
-static bool has_stable_reader(Relation rel)
-{
-	const TupleConstr *constraints = rel->rd_att->constr;
-
-	for (int i = 0; constraints != NULL && i < constraints->num_check; i++)
-		if (calls_stable_reader(stringToNode(constraints->check[i].ccbin), NULL))
-			return true;
-	for (int i = 0; rel->trigdesc != NULL && i < rel->trigdesc->numtriggers; i++)
-	{
-		const Trigger *trigger = &rel->trigdesc->triggers[i];
-
-		if (is_stable_reader(trigger->tgfoid, NULL) ||
-			(trigger->tgqual != NULL && calls_stable_reader(stringToNode(trigger->tgqual), NULL)))
-			return true;
-	}
-	return false;
 }
 
 bool read_stable_is_called_for_rows(QueryDesc *query)
@@ -123,7 +75,8 @@ bool read_stable_is_called_for_rows(QueryDesc *query)
 	if (!has_several_groups() || IsolationUsesXactSnapshot())
 		return false;
 	foreach (cell, query->estate->es_opened_result_relations)
-		if (has_stable_reader(lfirst_node(ResultRelInfo, cell)->ri_RelationDesc))
+		if (row_functions_include_stable(
+				RelationGetRelid(lfirst_node(ResultRelInfo, cell)->ri_RelationDesc)))
 			return read_plan_groups(query, &groups);
 	return false;
 }

@@ -14,18 +14,31 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
-/* Returns InvalidOid unless the function is user code. */
-static inline Oid user_code_language(Oid function)
+/* Returns InvalidOid unless the function is user code, and STABLE if that is required. */
+static inline Oid user_code_look_up(Oid function, bool must_be_stable)
 {
 	HeapTuple tuple;
+	Form_pg_proc form;
 	Oid language;
 
 	if (function < FirstUnpinnedObjectId ||
 		!HeapTupleIsValid(tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function))))
 		return InvalidOid;
-	language = ((Form_pg_proc) GETSTRUCT(tuple))->prolang;
+	form = (Form_pg_proc) GETSTRUCT(tuple);
+	language =
+		must_be_stable && form->provolatile != PROVOLATILE_STABLE ? InvalidOid : form->prolang;
 	ReleaseSysCache(tuple);
 	return language == INTERNALlanguageId || language == ClanguageId ? InvalidOid : language;
+}
+
+static inline Oid user_code_language(Oid function)
+{
+	return user_code_look_up(function, false);
+}
+
+static inline Oid user_code_stable_language(Oid function)
+{
+	return user_code_look_up(function, true);
 }
 
 /*
