@@ -199,6 +199,85 @@ def a_loop_and_its_body_share_the_snapshot_of_a_stable_function(c):
         reader.result()
 
 
+def after_a_missed_commit(c, change, sql):
+    """The statement waits for advisory lock 1, and then continues on a node that is behind."""
+    with c.connect(2) as reader, c.connect(2) as holder:
+        for session in reader, holder:
+            session.execute("SET nodedb.advisory_locks = local")
+        holder.execute("SELECT pg_advisory_lock(1)")
+        reader.send(sql)
+        poll("the lock wait", lambda: holder.execute(
+            "SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", reader.pid), SECONDS)
+        with paused(c, 2, "applier"):
+            c.execute(1, change)
+            holder.execute("SELECT pg_advisory_unlock(1)")
+            poll("a result or a wait", lambda: not reader.waiting() or local(
+                c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+                " AND wait_event_type = 'Extension'", reader.pid), SECONDS)
+        return reader.result()
+
+
+@test
+def a_later_transaction_of_a_procedure_gets_a_new_snapshot(c):
+    make(c, "CREATE TABLE latest AS SELECT 0 AS n; SELECT lo_create(22)",
+         """CREATE FUNCTION latest() RETURNS int LANGUAGE plpgsql AS 'DECLARE r int; BEGIN
+            FOR r IN TABLE latest LOOP RETURN r / 0; END LOOP;
+            EXCEPTION WHEN division_by_zero THEN RETURN r; END'""")
+    number = 0
+    for level in "REPEATABLE READ", "SERIALIZABLE":
+        for read in ("FOR v IN TABLE latest LOOP END LOOP", "v := latest()",
+                     "FOR v IN SELECT 1 LOOP v := (TABLE latest); END LOOP",
+                     "BEGIN v := latest() / 0; EXCEPTION WHEN OTHERS THEN v := latest(); END",
+                     "CREATE TEMP TABLE own AS TABLE latest; v := (TABLE own)",
+                     "v := length(lo_get(22))"):
+            number += 1
+            after_a_missed_commit(
+                c, f"UPDATE latest SET n = {number}; SELECT lo_put(22, {number - 1}, 'a')",
+                f"""DO $$DECLARE v int; BEGIN PERFORM pg_advisory_xact_lock(1); COMMIT;
+                    SET TRANSACTION ISOLATION LEVEL {level}; {read};
+                    ASSERT v = {number}, v; END$$""")
+
+
+@test
+def a_stable_default_in_copy_reads_one_snapshot(c):
+    make(c, "CREATE TABLE level AS SELECT 0 AS n",
+         "CREATE FUNCTION level() RETURNS int STABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN (TABLE level); END'",
+         """CREATE FUNCTION rise() RETURNS int STABLE LANGUAGE plpgsql AS 'DECLARE n int; BEGIN
+            SELECT level() INTO n; PERFORM pg_advisory_xact_lock_shared(1);
+            RETURN (TABLE level) - n; END'""",
+         "CREATE TABLE loaded (id int, rise int DEFAULT rise())")
+    with c.connect(2) as loader, c.connect(2) as holder:
+        for session in loader, holder:
+            session.execute("SET nodedb.advisory_locks = local")
+        holder.execute("SELECT pg_advisory_lock(1)")
+        with paused(c, 2, "applier"):
+            c.execute(1, "UPDATE level SET n = 1")
+            loader.send("COPY loaded (id) FROM PROGRAM 'echo 1'")
+            poll("the read wait", lambda: local(
+                c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1"
+                " AND wait_event_type = 'Extension'", loader.pid), SECONDS)
+        poll("the lock wait", lambda: holder.execute(
+            "SELECT FROM pg_locks WHERE pid = $1 AND NOT granted", loader.pid), SECONDS)
+        holder.execute("UPDATE level SET n = 2")
+        holder.execute("SELECT pg_advisory_unlock(1)")
+        loader.result()
+    equal(c.value(2, "SELECT rise FROM loaded"), "0")
+
+
+@test
+def a_volatile_function_in_a_parallel_worker_sees_earlier_commits(c):
+    make(c, "CREATE TABLE rate AS SELECT 0 AS n",
+         "CREATE FUNCTION rate() RETURNS int PARALLEL SAFE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN (TABLE rate); END'")
+    c.execute(2, "CREATE TABLE own USING heap AS SELECT 0 AS id")
+    parallel = ("READ COMMITTED; SET parallel_setup_cost = 0; SET parallel_tuple_cost = 0;"
+                " SET min_parallel_table_scan_size = 0; SET parallel_leader_participation = off")
+    equal(while_behind(c, "UPDATE rate SET n = 1",
+                       lambda s: s.value("SELECT id + rate() FROM own"), parallel), "1")
+    c.execute(2, "DROP TABLE own")
+
+
 @test
 def a_descriptor_for_writing_reads_the_latest_contents(c):
     c.execute(1, "SELECT lo_create(21)")

@@ -252,6 +252,28 @@ def statement_reads_under_one_snapshot(c):
         return [difference(reader, writer, sql) for sql in (
             "EXECUTE note(in_a() + %s)", "DO $$BEGIN EXECUTE 'EXECUTE note(in_a() + %s)'; END$$")]
 
+    def functions_that_begin_without_a_table(reader, writer):
+        pause = "PERFORM pg_advisory_xact_lock_shared(1)"
+        results = []
+        for body in ("SELECT in_a() INTO n; %s; RETURN n + in_b()",
+                     "FOR i IN SELECT 1 LOOP n := in_a(); %s; RETURN n + in_b(); END LOOP",
+                     "FOR i IN SELECT 1 LOOP n := in_a(); END LOOP; %s; RETURN n + in_b()",
+                     "FOR n IN " + ONE % "here" + " LOOP %s; RETURN in_a() + in_b(); END LOOP"):
+            writer.execute("CREATE OR REPLACE FUNCTION public.both_tables() RETURNS int STABLE"
+                           " LANGUAGE plpgsql AS 'DECLARE n int; i int; BEGIN %s; END'"
+                           % (body % pause))
+            for before in "", "COMMIT; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;":
+                run_across_transfer(reader, writer, f"""DO $$ DECLARE n int; BEGIN {before}
+                    n := both_tables(); PERFORM set_config('app.total', n::text, false); END $$""")
+                results.append(int(reader.value("SHOW app.total"))
+                               - int(reader.value("SELECT in_a() + in_b()")))
+        return results
+
+    def copy_in_a_later_transaction_of_a_procedure(reader, writer):
+        return difference(reader, writer, """DO $$ DECLARE n int; BEGIN
+            COMMIT; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; COPY a TO '/dev/null';
+            n := %s; PERFORM set_config('app.total', (in_a() + in_b())::text, false); END $$""")
+
     c.execute(HERE, """CREATE FUNCTION nested() RETURNS int LANGUAGE plpgsql
         AS 'BEGIN RETURN in_a() * 0; END';
         CREATE FUNCTION caught() RETURNS int STABLE LANGUAGE plpgsql AS 'DECLARE n int; BEGIN
@@ -261,7 +283,8 @@ def statement_reads_under_one_snapshot(c):
                   % (table, ONE % table))
     for steps in (cursors, rescans, stable_function, stable_function_in_an_assignment,
                   sql_functions_in_an_assignment, arguments_of_execute,
-                  nested_and_failing_functions):
+                  nested_and_failing_functions, functions_that_begin_without_a_table,
+                  copy_in_a_later_transaction_of_a_procedure):
         like_postgresql(c, steps)
 
 

@@ -6,7 +6,8 @@
  *                     snapshot (not VOLATILE). Once per client message and transaction: queries nested in functions, triggers and foreign key
  *                     checks wait when nothing around them has, and share that wait. A query nested under the snapshot of a statement that has read nothing
  *                     distributed (an IMMUTABLE function of an index, a CHECK or a trigger of an INSERT) reads under a newer one than that statement.
- *   REPEATABLE READ   the transaction's first query: it fixes the snapshot of all. Outside a block only when it, or what it calls, reads something distributed.
+ *   REPEATABLE READ   the transaction's first query: it fixes the snapshot of all. Outside a block or a procedure only when it, or what it calls, reads
+ *                     something distributed.
  *   SERIALIZABLE      the same; besides, the snapshot is taken anew whatever the setting says when this node has applied more meanwhile: its reads are
  *                     certified from the snapshot on, so an old one is an abort.
  * While it waits, a statement must not keep the applier from what it waits for: a lone SELECT lets go and is planned again (read_again.c), anything else
@@ -91,7 +92,9 @@ static bool in_row_command = false; /* the innermost utility statement calls fun
 static Portal utility_portal = NULL;	/* of the outermost utility statement */
 static Snapshot nested_snapshot = NULL;	/* of a utility statement in a function, when it began */
 static uint32 nested_registered = 0;	/* references to it then: of the statement itself, which reads nothing under it */
+static bool in_procedure = false;	/* the outermost utility statement is CALL or DO */
 static bool reader_called = false;	/* a plan that is being started calls a function that may read */
+static bool starts_parallel_plan = false;	/* that plan may use parallel workers */
 
 /* ---- what a statement reads ---- */
 
@@ -265,7 +268,7 @@ is_last_statement(void)
 
 /*
  * May this function read tables under the snapshot of the statement that calls it? A VOLATILE one takes snapshots of its own in READ COMMITTED,
- * and the queries inside wait for themselves; with one snapshot per transaction it is too late then.
+ * and the queries inside wait for themselves. With one snapshot per transaction it is too late then, and a parallel worker cannot wait.
  */
 static bool
 function_reads(Oid function)
@@ -326,7 +329,7 @@ function_reads(Oid function)
 	if (form->pronamespace == nodedb_schema_oid())
 		reads = (IsolationUsesXactSnapshot() && strcmp(NameStr(form->proname), "submit") == 0) || strcmp(NameStr(form->proname), "lo_open") == 0;
 	else
-		reads = (IsolationUsesXactSnapshot() || form->provolatile != PROVOLATILE_VOLATILE) &&
+		reads = (IsolationUsesXactSnapshot() || starts_parallel_plan || form->provolatile != PROVOLATILE_VOLATILE) &&
 			!(form->provolatile == PROVOLATILE_IMMUTABLE && (form->prolang == ClanguageId || form->prolang == INTERNALlanguageId));
 	ReleaseSysCache(tuple);
 	return reads;
@@ -408,6 +411,18 @@ read_is_in_command(void)
 }
 
 bool
+read_settles_early(void)
+{
+	return in_procedure && !read_snapshot_is_tied_to_writes();
+}
+
+Portal
+read_command_portal(void)
+{
+	return utility_portal;
+}
+
+bool
 read_may_let_go(QueryDesc *query)
 {
 	return utility_depth == 0 && read_again_possible(query);
@@ -473,7 +488,7 @@ read_before_statement(QueryDesc *query, bool must_read)
 			return;
 		case READ_RENEW:
 			if (renewable)
-				read_renew_statement(query);
+				read_renew_statement(query, !waited);
 			else
 				read_stand_in(query, !waited);
 			if (!waited)
@@ -502,6 +517,7 @@ settle_transaction(QueryDesc *query)
 	bool		old = false;	/* older than the setting allows */
 	bool		newer = false;	/* a new one would show more */
 	bool		renewed = false;
+	bool		alone = false;
 	uint64		changes = replicas_change_count();
 
 	/*
@@ -550,9 +566,10 @@ settle_transaction(QueryDesc *query)
 		(void) GetTransactionSnapshot();
 		renewed = true;
 	}
-	else if (old || newer)
+	else if (old || newer || read_view_is_needed())
 	{
-		renewed = read_renew_transaction(query) || shows_all_commits();
+		alone = read_renew_transaction(query);
+		renewed = alone || shows_all_commits();
 		if (!renewed && old)
 			read_raise_old_snapshot();
 	}
@@ -562,7 +579,7 @@ settle_transaction(QueryDesc *query)
 	if (commit_fence_leave())
 		fenced_lxid = pg_lxid(MyProc);
 	if (read_view_is_needed())
-		read_partial_settle_locally(query, changes);
+		read_partial_settle_locally(query, changes, alone);
 	snapshot_imported = false;
 	read_mark_waited(&all);
 }
@@ -632,7 +649,7 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 	if (settled_lxid == pg_lxid(MyProc))
 		return;
 	reads = tables_read(query->plannedstmt, NULL, &groups);
-	if (!must_read && reads != READS_DISTRIBUTED &&
+	if (!must_read && !read_settles_early() && reads != READS_DISTRIBUTED &&
 		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
 	settle_transaction(query);
@@ -755,12 +772,15 @@ static bool
 start_after_wait(QueryDesc *query, const ExecutorCall *call)
 {
 	bool		outer = reader_called;
+	bool		outer_is_parallel = starts_parallel_plan;
 	bool		calls;
 	/* Nested under another query's snapshot the functions are not waited for before they read: most never do, and those that do wait themselves. */
 	bool		renewable = query->snapshot != NULL && read_is_renewable(query);
 
 	reader_called = false;
+	starts_parallel_plan = query->plannedstmt->parallelModeNeeded;
 	start_plan(query, call);
+	starts_parallel_plan = outer_is_parallel;
 	calls = reader_called || (renewable && query->plannedstmt->resultRelations != NIL && concerned() && read_stable_is_called_for_rows(query));
 	reader_called = outer;
 	if (!calls || (call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
@@ -987,7 +1007,7 @@ runs_queries(Node *statement)
 static bool
 may_read_later(Node *statement)
 {
-	return IsTransactionBlock() || (IsolationIsSerializable() && GetCommandLogLevel(statement) <= LOGSTMT_MOD);
+	return IsTransactionBlock() || read_settles_early() || (IsolationIsSerializable() && GetCommandLogLevel(statement) <= LOGSTMT_MOD);
 }
 
 static bool
@@ -1033,7 +1053,7 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 		}
 		read_mark_waited(&groups);
 	}
-	else if (context == PROCESS_UTILITY_TOPLEVEL && settled_lxid != pg_lxid(MyProc) &&
+	else if ((context == PROCESS_UTILITY_TOPLEVEL || read_settles_early()) && settled_lxid != pg_lxid(MyProc) &&
 			 (runs_queries(statement) || (may_read_later(statement) && PlannedStmtRequiresSnapshot(plan))))
 		settle_transaction(NULL);
 }
@@ -1114,7 +1134,10 @@ read_utility(UtilityCall *call)
 	copy_view = view_for_copy(plan);
 	close_gaps_for_copy(plan);
 	if (call->context == PROCESS_UTILITY_TOPLEVEL)
+	{
 		utility_portal = ActivePortal;
+		in_procedure = kind == T_CallStmt || kind == T_DoStmt;
+	}
 	/* Never in a STABLE function, which shares its caller's snapshot: PostgreSQL refuses utility statements there. */
 	nested_snapshot = call->context != PROCESS_UTILITY_TOPLEVEL && ActiveSnapshotSet() ? GetActiveSnapshot() : NULL;
 	nested_registered = nested_snapshot != NULL ? nested_snapshot->regd_count : 0;
@@ -1133,7 +1156,10 @@ read_utility(UtilityCall *call)
 		nested_registered = outer_registered;
 		in_row_command = outer_row_command;
 		if (--utility_depth == 0)
+		{
 			utility_portal = NULL;
+			in_procedure = false;
+		}
 	}
 	PG_END_TRY();
 	if (copy_view != NULL)

@@ -26,10 +26,11 @@ static bool concerns_client(void)
 	return MyBackendType == B_BACKEND && ActiveSnapshotSet() && read_is_concerned();
 }
 
-/* Outside a portal, only the active snapshot refers to that of the transaction. */
+/* Any other portal settles the snapshot when its plan starts. */
 static bool can_settle(void)
 {
-	return ActivePortal == NULL && read_is_unsettled() && concerns_client();
+	return (ActivePortal == NULL || read_settles_early()) && read_is_unsettled() &&
+		   concerns_client();
 }
 
 /* The unnamed portal keeps its snapshot until the next query. A fast-path call is no query. */
@@ -43,22 +44,10 @@ static void drop_finished_portal(void)
 
 void read_function_begin(void)
 {
-	int level;
-
 	if (!can_settle())
 		return;
 	drop_finished_portal();
-	level = read_snapshot_pop();
-	PG_TRY();
-	{
-		read_settle();
-	}
-	PG_FINALLY();
-	{
-		/* A function may catch the error, and its caller then pops the snapshot. */
-		read_snapshot_push(GetTransactionSnapshot(), level);
-	}
-	PG_END_TRY();
+	read_settle();
 }
 
 void read_function_await_latest(void)

@@ -23,6 +23,8 @@ extern void read_function_before_planning(Query *query);
 extern bool read_is_concerned(void);
 /* Whether a utility statement is running. */
 extern bool read_is_in_command(void);
+/* Whether any statement settles the snapshot, because a procedure has begun the transaction. */
+extern bool read_settles_early(void);
 /* Whether the transaction has one snapshot for all statements, and that is not final yet. */
 extern bool read_is_unsettled(void);
 /* Wait, and make that snapshot final. */

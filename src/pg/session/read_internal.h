@@ -246,13 +246,13 @@ extern void read_schema_before_copy(const CopyStmt *copy);
 extern void read_schema_accept(void);
 extern void read_schema_after_abort(void);
 
+/* The portal of the client's utility statement, or NULL. */
+extern Portal read_command_portal(void);
+
 /* ---- read_snapshot.c ---- */
 
-/* Pop the active snapshot, and return the transaction nesting level at which to push a copy of its replacement. */
-extern int	read_snapshot_pop(void);
-extern void read_snapshot_push(Snapshot source, int level);
-/* READ COMMITTED: exchange the query's snapshot for one taken now; only if read_is_renewable(). */
-extern void read_renew_statement(QueryDesc *query);
+/* READ COMMITTED: exchange the query's snapshot for a new one, or else for the kept one; only if read_is_renewable(). */
+extern void read_renew_statement(QueryDesc *query, bool anew);
 /* Give the query a copy of `source`, or a new snapshot if that is NULL, at any isolation level. */
 extern void read_replace_snapshot(QueryDesc *query, Snapshot source);
 /* A copy that is not registered. Registering or pushing it makes another copy. */
@@ -264,6 +264,8 @@ extern bool read_snapshot_shows_more(Snapshot s, Snapshot other);
  * view, and show what `source` shows, unless that is NULL. `source` must outlive them.
  */
 extern void read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id);
+/* The same for all active snapshots. Call it only after read_renew_transaction() has succeeded. */
+extern void read_snapshot_install_active(Snapshot source, uint32 view_id);
 
 /* In speculativeToken, which MVCC snapshots do not use and copies keep. Any other value is a view. */
 #define READ_HAS_WAITED 0x6e647265
@@ -285,6 +287,8 @@ extern bool read_snapshot_is_old(Snapshot s);
 extern void read_stand_in(QueryDesc *query, bool anew);
 /* Call this after LOCK TABLE, which can assign a transaction ID before the first snapshot. */
 extern void read_snapshot_note_early_xid(void);
+/* Whether a SERIALIZABLE transaction may have written. PostgreSQL's SSI ties its writes to its snapshot. */
+extern bool read_snapshot_is_tied_to_writes(void);
 /* REPEATABLE READ: take the transaction's snapshot anew. query is NULL before a utility statement. False when somebody else holds it. */
 extern bool read_renew_transaction(QueryDesc *query);
 /* READ COMMITTED: the snapshot that a utility statement of this portal scans under. */

@@ -306,6 +306,18 @@ static ReadView *use_stand_in(QueryDesc *query, ReadView *outer, Bitmapset *grou
 	return view;
 }
 
+/* A query without tables holds a STABLE function's snapshot. This view only keeps the stand-in. */
+static ReadView *create_function_view(QueryDesc *query)
+{
+	const ReadGroups none = {0};
+	ReadView *view = create_view(query, &none, demand_of(query, 0));
+
+	query->snapshot->speculativeToken = view->id;
+	read_stable_keep(view, query->snapshot);
+	read_view_let_go(view, query);
+	return view;
+}
+
 /* Of the system columns, only tableoid is the same on every replica. */
 static bool names_system_column(const PlannedStmt *plan)
 {
@@ -341,8 +353,8 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	ReadView *view = read_view_of(query->snapshot);
 	Bitmapset *groups = groups_of_query(query);
 	bool changes = may_update_or_delete(query->plannedstmt) && !bms_is_empty(groups);
-	bool is_of_function =
-		query->snapshot->speculativeToken == READ_NEEDS_ALL_GROUPS && !bms_is_empty(groups);
+	bool is_of_function = query->snapshot->speculativeToken == READ_NEEDS_ALL_GROUPS &&
+						  (must_read || !bms_is_empty(groups));
 	NdNodeId node = 0;
 
 	must_read |= is_of_function;
@@ -363,7 +375,8 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	}
 	if (view == NULL || !suffices(view, groups, must_read))
 	{
-		bool is_shared = !IsolationUsesXactSnapshot() && !read_is_renewable(query);
+		bool is_shared = !IsolationUsesXactSnapshot() &&
+						 (!read_is_renewable(query) || (view != NULL && view->stand_in != NULL));
 
 		/* An INSERT needs a view only to keep the stand-in of the functions that it calls. */
 		if (bms_is_empty(groups) && !must_read &&
@@ -374,6 +387,8 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 		/* Its caller may use the snapshot again, without meaning this view. */
 		if (IsolationUsesXactSnapshot())
 			read_replace_snapshot(query, query->snapshot);
+		if (is_of_function && is_shared)
+			view = create_function_view(query);
 		view = is_shared ? use_stand_in(query, view, groups, node)
 						 : choose_view(query, groups, node, must_read);
 		if (view == NULL)
@@ -427,7 +442,7 @@ bool read_partial_wants_cluster_snapshot(QueryDesc *query)
 	return node != 0 && node != nodedb_shared->self;
 }
 
-void read_partial_settle_locally(QueryDesc *query, uint64 change_count)
+void read_partial_settle_locally(QueryDesc *query, uint64 change_count, bool is_alone)
 {
 	const ReadGroups all = READ_ALL_GROUPS;
 	ReadView *view = create_view(&transaction_view, &all, (ReadDemand){0});
@@ -435,6 +450,8 @@ void read_partial_settle_locally(QueryDesc *query, uint64 change_count)
 	view->change_count = change_count;
 	read_partial_set_transaction_view(view);
 	read_snapshot_install(query, NULL, view->id);
+	if (is_alone)
+		read_snapshot_install_active(NULL, view->id);
 }
 
 bool read_partial_settle(QueryDesc *query)
@@ -455,6 +472,8 @@ bool read_partial_settle(QueryDesc *query)
 		read_raise_old_snapshot();
 	read_partial_set_transaction_view(view);
 	read_snapshot_install(query, view->snapshot, view->id);
+	if (is_alone)
+		read_snapshot_install_active(view->snapshot, view->id);
 	return true;
 }
 

@@ -31,7 +31,7 @@ extern bool read_partial_wants_cluster_snapshot(QueryDesc *query);
  */
 extern bool read_partial_settle(QueryDesc *query);
 /* Otherwise: the snapshot shows the groups that have been local since `change_count`. */
-extern void read_partial_settle_locally(QueryDesc *query, uint64 change_count);
+extern void read_partial_settle_locally(QueryDesc *query, uint64 change_count, bool is_alone);
 extern ReadView *read_partial_transaction_view(void);
 extern void read_partial_set_transaction_view(ReadView *view);
 /* The group's index in the transaction's cluster snapshot. Returns false if it has none. */

@@ -38,8 +38,9 @@ read_snapshot_at_subxact(SubXactEvent event)
 		NOTED_LEVEL(GetActiveSnapshot()) = GetCurrentTransactionNestLevel() - 1;
 }
 
-int
-read_snapshot_pop(void)
+/* Returns the transaction nesting level at which to push a copy of the replacement. */
+static int
+pop_snapshot(void)
 {
 	Snapshot	s = GetActiveSnapshot();
 	int			level = GetCurrentTransactionNestLevel();
@@ -51,8 +52,8 @@ read_snapshot_pop(void)
 	return level;
 }
 
-void
-read_snapshot_push(Snapshot source, int level)
+static void
+push_snapshot(Snapshot source, int level)
 {
 	PushActiveSnapshotWithLevel(source, level);
 	if (level < GetCurrentTransactionNestLevel())
@@ -121,18 +122,12 @@ exchange_statement(QueryDesc *query, Snapshot source)
 		return;
 	}
 	UnregisterSnapshot(s);
-	level = read_snapshot_pop();
-	read_snapshot_push(source != NULL ? source : GetTransactionSnapshot(), of_portal ? p->createLevel : level);
+	level = pop_snapshot();
+	push_snapshot(source != NULL ? source : GetTransactionSnapshot(), of_portal ? p->createLevel : level);
 	if (of_portal)
 		p->portalSnapshot = GetActiveSnapshot();
 	GetActiveSnapshot()->curcid = command;
 	query->snapshot = RegisterSnapshot(GetActiveSnapshot());
-}
-
-void
-read_renew_statement(QueryDesc *query)
-{
-	exchange_statement(query, NULL);
 }
 
 void
@@ -233,6 +228,16 @@ read_snapshot_is_old(Snapshot s)
 	return !read_snapshot_is_marked(s) && is_kept() && read_snapshot_shows_more(kept.snapshot, s);
 }
 
+/* The queries of a STABLE function that had a stand-in must keep seeing its rows. */
+void
+read_renew_statement(QueryDesc *query, bool anew)
+{
+	if (anew || !is_kept())
+		exchange_statement(query, NULL);
+	else
+		read_replace_snapshot(query, kept.snapshot);
+}
+
 void
 read_stand_in(QueryDesc *query, bool anew)
 {
@@ -260,9 +265,9 @@ read_renew_active_snapshot(void)
 		read_renew_portal(ActivePortal);
 	else
 	{
-		int			level = read_snapshot_pop();
+		int			level = pop_snapshot();
 
-		read_snapshot_push(GetTransactionSnapshot(), level);
+		push_snapshot(GetTransactionSnapshot(), level);
 	}
 }
 
@@ -278,6 +283,111 @@ read_snapshot_install(QueryDesc *query, Snapshot source, uint32 view_id)
 		overwrite_snapshot(ActivePortal->portalSnapshot, source, view_id);
 }
 
+/* ---- the whole stack of active snapshots ---- */
+
+typedef struct StackEntry
+{
+	Snapshot	snapshot;
+	int			level;
+} StackEntry;
+
+static bool
+is_of_portal(Snapshot s, Portal portal)
+{
+	return portal != NULL && portal->portalSnapshot == s;
+}
+
+/* Pop all snapshots without freeing them. Returns them from the lowest to the highest. No cursor may be running. */
+static List *
+take_down_stack(void)
+{
+	List	   *stack = NIL;
+	int			level = GetCurrentTransactionNestLevel();
+
+	while (ActiveSnapshotSet())
+	{
+		StackEntry *entry = palloc(sizeof(StackEntry));
+		Snapshot	s = GetActiveSnapshot();
+
+		stack = lcons(entry, stack);
+		s->active_count++;
+		PopActiveSnapshot();
+		/* A cursor that is being opened has pushed its caller's snapshot again. Only the lower place has a known level. */
+		if (!ActiveSnapshotSet() || GetActiveSnapshot() != s)
+		{
+			if (NOTED_LEVEL(s) != 0)
+				level = Min(level, (int) NOTED_LEVEL(s));
+			if (is_of_portal(s, ActivePortal))
+				level = Min(level, ActivePortal->createLevel);
+			if (is_of_portal(s, read_command_portal()))
+				level = Min(level, read_command_portal()->createLevel);
+		}
+		*entry = (StackEntry) {s, level};
+	}
+	return stack;
+}
+
+static void
+restore_stack(List *stack)
+{
+	ListCell   *cell;
+
+	foreach(cell, stack)
+	{
+		const StackEntry *entry = lfirst(cell);
+
+		PushActiveSnapshotWithLevel(entry->snapshot, entry->level);
+		entry->snapshot->active_count--;
+	}
+	list_free_deep(stack);
+}
+
+void
+read_snapshot_install_active(Snapshot source, uint32 view_id)
+{
+	List	   *stack = take_down_stack();
+	ListCell   *cell;
+
+	foreach(cell, stack)
+		overwrite_snapshot(((StackEntry *) lfirst(cell))->snapshot, source, view_id);
+	restore_stack(stack);
+}
+
+/* Only the transaction's own snapshot may be registered. The active ones change in place, because portals and functions point to them. */
+static void
+retake_transaction_snapshot(void)
+{
+	List	   *stack = take_down_stack();
+
+	PG_TRY();
+	{
+		Snapshot	contents;
+		ListCell   *cell;
+
+		if (IsolationIsSerializable())
+			ReleasePredicateLocks(false, false);
+		AtEOXact_Snapshot(false, true);
+		contents = read_snapshot_copy(GetTransactionSnapshot(), TopTransactionContext);
+		foreach(cell, stack)
+		{
+			Snapshot	s = ((StackEntry *) lfirst(cell))->snapshot;
+			SnapshotData old = *s;
+
+			*s = *contents;
+			s->copied = true;
+			s->curcid = old.curcid;
+			s->active_count = old.active_count;
+			NOTED_LEVEL(s) = NOTED_LEVEL(&old);
+		}
+	}
+	PG_FINALLY();
+	{
+		/* A function may catch the error, and its callers then pop their snapshots. */
+		restore_stack(stack);
+	}
+	PG_END_TRY();
+}
+
 /* A transaction ID that was assigned before the first snapshot. SSI does not register such an ID, so replacing the snapshot loses nothing. */
 static TransactionId early_xid = InvalidTransactionId;
 
@@ -288,29 +398,26 @@ read_snapshot_note_early_xid(void)
 		early_xid = GetTopTransactionIdIfAny();
 }
 
-static bool
-may_have_written(void)
+bool
+read_snapshot_is_tied_to_writes(void)
 {
 	TransactionId xid = GetTopTransactionIdIfAny();
 
-	return TransactionIdIsValid(xid) && (xid != early_xid || GetCurrentCommandId(false) != FirstCommandId);
+	return IsolationIsSerializable() && TransactionIdIsValid(xid) && (xid != early_xid || GetCurrentCommandId(false) != FirstCommandId);
 }
 
 /*
- * The transaction's snapshot is registered by snapmgr.c itself; whoever else holds one besides this query and the active portal may have read
- * under it. So everything of ours is taken down, and only when nothing else is left the snapshot is forgotten; then all is put back.
+ * snapmgr.c itself registers the transaction's snapshot. Any other registration, apart from this query's and the active portal's, belongs to a
+ * plan or a scan that may have read under it.
  */
 bool
 read_renew_transaction(QueryDesc *query)
 {
 	Portal		p = ActivePortal;
-	bool		had_portal = false;
-	bool		had_hold = false;
+	bool		had_hold = p != NULL && p->holdSnapshot != NULL && p->resowner != NULL;
 	bool		alone;
-	int			level = 0;
 
-	/* What a SERIALIZABLE transaction wrote is tied to the snapshot that PostgreSQL's SSI keeps for it. */
-	if (IsInParallelMode() || (IsolationIsSerializable() && may_have_written()))
+	if (IsInParallelMode() || read_snapshot_is_tied_to_writes())
 		return false;
 	if (query != NULL)
 	{
@@ -318,41 +425,19 @@ read_renew_transaction(QueryDesc *query)
 			query->snapshot->regd_count != 1)
 			return false;
 		UnregisterSnapshot(query->snapshot);
-		level = read_snapshot_pop();
 	}
-	if (p != NULL && p->portalSnapshot != NULL && ActiveSnapshotSet() && GetActiveSnapshot() == p->portalSnapshot)
-	{
-		PopActiveSnapshot();
-		p->portalSnapshot = NULL;
-		had_portal = true;
-	}
-	if (p != NULL && p->holdSnapshot != NULL && p->resowner != NULL)
+	if (had_hold)
 	{
 		UnregisterSnapshotFromOwner(p->holdSnapshot, p->resowner);
 		p->holdSnapshot = NULL;
-		had_hold = true;
 	}
 	InvalidateCatalogSnapshot();
-	alone = !ActiveSnapshotSet() && ThereAreNoPriorRegisteredSnapshots();
+	alone = ThereAreNoPriorRegisteredSnapshots();
 	if (alone)
-	{
-		if (IsolationIsSerializable())
-			ReleasePredicateLocks(false, false);
-		AtEOXact_Snapshot(false, true);
-	}
-
+		retake_transaction_snapshot();
 	if (had_hold)
 		p->holdSnapshot = RegisterSnapshotOnOwner(GetTransactionSnapshot(), p->resowner);
-	if (had_portal)
-	{
-		PushActiveSnapshotWithLevel(GetTransactionSnapshot(), p->createLevel);
-		p->portalSnapshot = GetActiveSnapshot();
-	}
 	if (query != NULL)
-	{
-		read_snapshot_push(GetTransactionSnapshot(), level);
-		UpdateActiveSnapshotCommandId();
-		query->snapshot = RegisterSnapshot(GetActiveSnapshot());
-	}
+		query->snapshot = RegisterSnapshot(query->snapshot);
 	return alone;
 }
