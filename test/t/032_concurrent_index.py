@@ -641,6 +641,28 @@ def every_clause_of_an_index_with_expressions_reaches_the_builders(c):
 
 
 @test
+def node_that_was_down_builds_an_index_whose_text_changes_when_it_is_parsed(c):
+	"""The parser moves the cast of an ARRAY constructor to its elements, one cast each time."""
+	make(c, "CREATE TABLE casts (id int, v varchar, w varchar(5))", "INSERT INTO casts VALUES (1, 'a', 'b')")
+	clauses = ("(id) WHERE v IN ('a', 'b')", "(id) WHERE v::text = ANY (ARRAY['a', 'b']::varchar[]::text[])",
+			   "(id) WHERE v = ANY (ARRAY['a', 'b']::name[]::varchar[]::text[])", "((ARRAY[id]::int2[]::int8[]::numeric[]))",
+			   "(id) WHERE w = ANY (ARRAY['a', 'b']::text[]::varchar[])",
+			   "(v DESC, (w IN ('a', 'b')), lower(v) COLLATE \"C\") INCLUDE (id) WITH (fillfactor = 70) WHERE ARRAY[w, w]::varchar(5)[]::text[] <> '{}'",
+			   "(id) WHERE id BETWEEN 1 AND 2 AND w NOT IN ('c', 'd')")
+	c.stop(3)
+	for n, text in enumerate(clauses):
+		c.execute(1, "CREATE %s INDEX CONCURRENTLY casts_%d ON casts %s" % ("UNIQUE" * (n % 2), n, text))
+		c.execute(1, "CREATE %s INDEX casts_plain_%d ON casts %s" % ("UNIQUE" * (n % 2), n, text))
+	c.start(3)
+	for n in range(len(clauses)):
+		valid_everywhere(c, "casts_%d" % n)
+	same_schema(c)
+	for n in range(len(clauses) - 1):	# the last one is flattened
+		built, plain = c.execute(3, "SELECT pg_get_indexdef('casts_%d'::regclass), pg_get_indexdef('casts_plain_%d'::regclass)" % (n, n))[0]
+		equal(built, plain.replace("plain_", ""))
+
+
+@test
 def unnamed_index_is_named_as_by_postgresql(c):
 	make(c, "CREATE TABLE unnamed (id int PRIMARY KEY, a text, b text)")
 	names = []

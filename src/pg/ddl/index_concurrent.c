@@ -841,8 +841,7 @@ static void print_definitions(Build *b, Oid index)
 	level = NewGUCNestLevel();
 	(void) value_settings_begin(TEXT_ALL);
 	setting_save("lc_monetary", monetary);
-	b->replayed = MemoryContextStrdup(b->context, TextDatumGetCString(DirectFunctionCall1(
-													  pg_get_indexdef, ObjectIdGetDatum(index))));
+	b->replayed = MemoryContextStrdup(b->context, ddl_index_replay_command(index));
 	AtEOXact_GUC(true, level);
 }
 

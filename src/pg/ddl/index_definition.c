@@ -15,15 +15,24 @@
 #include "util/setting_save.h"
 
 #include "capture/writeset_internal.h"
+#include "state/applier/index_notes.h"
 #include "state/member/databases.h"
 
+#include "access/genam.h"
+#include "catalog/index.h"
 #include "catalog/namespace.h"
 #include "commands/defrem.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
 #include "parser/parse_target.h"
+#include "parser/parse_utilcmd.h"
+#include "parser/parser.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/ruleutils.h"
+
+#define REPRINTS_MAX 32
 
 /* The canonical text is as old as the support for several databases. */
 static bool all_members_accept_canonical_text(void)
@@ -71,6 +80,35 @@ bool ddl_index_has_definition(Oid index, const char *definition)
 
 /* ---- an index that is to be built ---- */
 
+/*
+ * The parser moves the cast of an ARRAY constructor to its elements, so PostgreSQL's own text of
+ * "name IN ('a', 'b')" gives another tree. A redundant cast directly after the constructor prevents
+ * that. Sets *is_changed if it has added one.
+ */
+static bool protect_array_casts(Node *node, void *is_changed)
+{
+	ArrayCoerceExpr *cast = (ArrayCoerceExpr *) node;
+
+	if (node == NULL)
+		return false;
+	if (IsA(node, ArrayCoerceExpr) && IsA(cast->arg, ArrayExpr))
+	{
+		cast->arg = (Expr *) makeRelabelType(cast->arg, exprType((Node *) cast->arg),
+											 exprTypmod((Node *) cast->arg), InvalidOid,
+											 COERCE_EXPLICIT_CAST);
+		*(bool *) is_changed = true;
+	}
+	return expression_tree_walker(node, protect_array_casts, is_changed);
+}
+
+static char *print_expression(const Node *expression, List *context)
+{
+	Node *copy = copyObjectImpl(expression);
+
+	(void) protect_array_casts(copy, &(bool){false});
+	return deparse_expression(copy, context, false, false);
+}
+
 static void print_options(StringInfo out, const char *keyword, List *options)
 {
 	ListCell *cell;
@@ -91,7 +129,7 @@ static void print_options(StringInfo out, const char *keyword, List *options)
 static void print_column(StringInfo out, const IndexElem *column, List *context)
 {
 	if (column->expr != NULL)
-		appendStringInfo(out, "(%s)", deparse_expression(column->expr, context, false, false));
+		appendStringInfo(out, "(%s)", print_expression(column->expr, context));
 	else
 		appendStringInfoString(out, quote_identifier(column->name));
 	if (column->collation != NIL)
@@ -129,24 +167,14 @@ static bool has_expression(List *columns)
 	return false;
 }
 
-char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text)
+static char *print_command(Oid table, const IndexStmt *analyzed, const char *name)
 {
-	char *search_path = pstrdup(namespace_search_path);
-	List *context;
+	List *context = deparse_context_for(get_rel_name(table), table);
 	StringInfoData out;
-	int level;
 
-	/* PostgreSQL refuses an expression in INCLUDE, which the builders then report. */
-	if ((analyzed->whereClause == NULL && !has_expression(analyzed->indexParams)) ||
-		has_expression(analyzed->indexIncludingParams) || !all_members_accept_canonical_text())
-		return text;
-	context = deparse_context_for(get_rel_name(table), table);
-	level = NewGUCNestLevel();
-	pin_output();
-	setting_save("search_path", search_path); /* the builders use the session's path */
 	initStringInfo(&out);
-	appendStringInfo(&out, "CREATE %sINDEX CONCURRENTLY %s ON %s USING %s",
-					 analyzed->unique ? "UNIQUE " : "", quote_identifier(name),
+	appendStringInfo(&out, "CREATE %sINDEX %s%s ON %s USING %s", analyzed->unique ? "UNIQUE " : "",
+					 analyzed->concurrent ? "CONCURRENTLY " : "", quote_identifier(name),
 					 relation_qualified_name(table), quote_identifier(analyzed->accessMethod));
 	print_columns(&out, " (", analyzed->indexParams, context);
 	print_columns(&out, " INCLUDE (", analyzed->indexIncludingParams, context);
@@ -154,10 +182,79 @@ char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, 
 		appendStringInfoString(&out, " NULLS NOT DISTINCT");
 	print_options(&out, " WITH (", analyzed->options);
 	if (analyzed->whereClause != NULL)
-		appendStringInfo(&out, " WHERE %s",
-						 deparse_expression(analyzed->whereClause, context, false, false));
-	AtEOXact_GUC(true, level);
+		appendStringInfo(&out, " WHERE %s", print_expression(analyzed->whereClause, context));
 	return out.data;
+}
+
+static IndexStmt *parse_index(const char *command)
+{
+	return castNode(IndexStmt,
+					linitial_node(RawStmt, raw_parser(command, RAW_PARSE_DEFAULT))->stmt);
+}
+
+/*
+ * Parsing a printed expression can still give another tree, for example by flattening nested ANDs.
+ * A node that misses the build parses the printed index and must get the same definition, so the
+ * builders need a text that no longer changes.
+ */
+static char *print_stable_command(Oid table, const IndexStmt *analyzed, const char *name)
+{
+	char *command = print_command(table, analyzed, name);
+
+	for (int round = 0; round < REPRINTS_MAX; round++)
+	{
+		char *previous = command;
+
+		command =
+			print_command(table, transformIndexStmt(table, parse_index(previous), previous), name);
+		if (strcmp(command, previous) == 0)
+			return command;
+	}
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("cannot build index \"%s\" concurrently", name),
+					errdetail("Its definition changes each time that it is printed and parsed."),
+					errhint("Omit CONCURRENTLY.")));
+}
+
+char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text)
+{
+	char *search_path = pstrdup(namespace_search_path);
+	int level;
+
+	/* PostgreSQL refuses an expression in INCLUDE, which the builders then report. */
+	if ((analyzed->whereClause == NULL && !has_expression(analyzed->indexParams)) ||
+		has_expression(analyzed->indexIncludingParams) || !all_members_accept_canonical_text())
+		return text;
+	level = NewGUCNestLevel();
+	pin_output();
+	setting_save("search_path", search_path);	  /* the builders use the session's path */
+	setting_save("client_min_messages", "error"); /* the client has got the parser's warnings */
+	text = print_stable_command(table, analyzed, name);
+	AtEOXact_GUC(true, level);
+	return text;
+}
+
+char *ddl_index_replay_command(Oid index)
+{
+	char *command =
+		TextDatumGetCString(DirectFunctionCall1(pg_get_indexdef, ObjectIdGetDatum(index)));
+	Relation rel = index_open(index, AccessShareLock);
+	List *stored = index_notes_expressions(rel);
+	bool is_changed = false;
+	int next = 0;
+	IndexStmt *stmt;
+	ListCell *cell;
+
+	index_close(rel, AccessShareLock);
+	(void) protect_array_casts((Node *) stored, &is_changed);
+	if (!is_changed)
+		return command;
+	stmt = parse_index(command);
+	foreach (cell, stmt->indexParams)
+		if (lfirst_node(IndexElem, cell)->expr != NULL)
+			lfirst_node(IndexElem, cell)->expr = list_nth(linitial(stored), next++);
+	stmt->whereClause = lsecond(stored);
+	return print_command(IndexGetRelation(index, false), stmt, stmt->idxname);
 }
 
 static char *name_column(Node *column)

@@ -20,6 +20,9 @@ extern bool ddl_index_has_definition(Oid index, const char *definition);
  */
 extern char *ddl_index_command(Oid table, const IndexStmt *analyzed, const char *name, char *text);
 
+/* A CREATE INDEX command that gives the same definition, if it runs with the current settings. */
+extern char *ddl_index_replay_command(Oid index);
+
 /*
  * The part that these columns have in the name that PostgreSQL generates for an index. Each is a
  * String or an IndexElem, which is raw or analyzed.
