@@ -109,6 +109,43 @@ def from_current_means_this_session(c):
 
 
 @test
+def stored_settings_do_not_depend_on_the_libraries_that_a_node_has_loaded(c):
+    """Node 2's appliers have loaded the libraries, and node 3's have not."""
+    similar, warnings = "pg_trgm.similarity_threshold", "plpgsql.extra_warnings"
+    holders = ("SELECT ARRAY(SELECT setrole <> 0 FROM pg_db_role_setting"
+               " WHERE setconfig::text ~ 'trgm|plpgsql' ORDER BY 1)")
+    targets = "FUNCTION tuned", "ROLE tuner", "DATABASE nodedb"
+    as_tuner = "LOAD 'pg_trgm'; LOAD 'plpgsql'; SET ROLE tuner"
+
+    def expect(is_role):
+        c.wait_caught_up()
+        for i in c:
+            equal(c.value(i, holders), is_role, "node %d" % i)
+
+    c.execute(2, "ALTER SYSTEM SET shared_preload_libraries = %s, pg_trgm, plpgsql"
+              % c.value(2, "SHOW shared_preload_libraries"))
+    c.restart(2)
+    c.restart(3)
+    c.wait_ready()
+    c.execute(1, "CREATE ROLE tuner; ALTER DATABASE nodedb OWNER TO tuner")
+    c.execute(1, "LOAD 'plpgsql'; CREATE FUNCTION tuned() RETURNS int SET %s = too_many_rows,"
+              " shadowed_variables RETURN 1; ALTER FUNCTION tuned OWNER TO tuner" % warnings)
+    for target in targets:
+        c.execute(1, "%s; ALTER %s SET %s = too_many_rows, shadowed_variables; RESET ROLE;"
+                  " ALTER %s RESET %s" % (as_tuner, target, warnings, target, warnings))
+        c.execute(1, "ALTER %s SET %s = 0.5" % (target, similar))
+        c.execute(1, "SET ROLE tuner; ALTER %s RESET ALL" % target)
+    expect("{f,t}")
+    give(c, 1, as_tuner, "ALTER ROLE CURRENT_USER RESET ALL")
+    expect("{f}")
+    c.execute(1, as_tuner + "; ALTER DATABASE nodedb RESET ALL")
+    expect("{}")
+    c.execute(1, "DROP FUNCTION tuned; ALTER DATABASE nodedb OWNER TO postgres; DROP ROLE tuner")
+    c.execute(2, "ALTER SYSTEM RESET shared_preload_libraries")
+    c.restart(2)
+
+
+@test
 def programs_that_connect_to_postgres(c):
     program(c, 1, "createuser", "--createdb", "made_by_program")
     equal(roles(c, "^made"), [["made_by_program"]] * 3)

@@ -983,6 +983,17 @@ def any_role_stores_the_settings_of_a_library_that_only_the_origin_has_loaded(c)
 
 
 @test
+def a_function_with_settings_needs_only_the_privileges_of_the_origin(c):
+    migrate(c, "CREATE ROLE depositor; CREATE SCHEMA box; GRANT CREATE ON SCHEMA box TO depositor",
+            "LOAD 'pg_trgm'; SET ROLE depositor",
+            "CREATE FUNCTION box.a(OUT int, int[]) SET pg_trgm.similarity_threshold = 1 RETURN 1",
+            "CREATE FUNCTION box.b(OUT int, pg_am.amname%TYPE) SET role = depositor RETURN 1")
+    everywhere(c, "SELECT string_agg(proconfig::text, ' ' ORDER BY proname) FROM pg_proc"
+               " WHERE pronamespace = 'box'::regnamespace",
+               "{pg_trgm.similarity_threshold=1} {role=depositor}")
+
+
+@test
 def local_objects_do_not_shadow_replicated_ones(c):
     """Node 2 prepares the commands, and node 3 replays them after their commit."""
     objects = ("CREATE TABLE item (k int) USING {am}; CREATE VIEW seen AS SELECT 1;"

@@ -276,7 +276,7 @@ extern void ddl_record_command(const char *text);
 /* The same with the result of type_oids_choose_block() and the command's results. Returns the record's bytes. */
 extern StringInfoData ddl_record_command_with_oids(const char *text, Oid type_oids, const List *results);
 /* Encode such a record without adding it to the write set. It has one more setting, unless that is NULL. */
-extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value);
+extern void ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value, const List *results);
 /* The resource limits that this session has set for itself, as a name and a value for each. */
 extern List *ddl_record_limits(void);
 /* Likewise all settings of a record, including those limits. */

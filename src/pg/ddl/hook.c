@@ -41,6 +41,7 @@
 #include "session_settings.h"
 #include "names.h"
 #include "reserve.h"
+#include "restriction.h"
 #include "results.h"
 #include "ddl/role/role_relay.h"
 #include "ddl/role/roles.h"
@@ -224,6 +225,7 @@ find_results(DdlCommand *c)
 	names_describe_triggers(c);
 	index_order_describe(c);
 	session_settings_describe(c);
+	c->results = list_concat(c->results, ddl_describe_resets(c->stmt));
 	folding_describe(c);
 }
 

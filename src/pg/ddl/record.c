@@ -199,9 +199,9 @@ encode_command(StringInfo out, const char *text, const char *setting, const char
 }
 
 void
-ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value)
+ddl_record_encode(StringInfo out, const char *text, const char *setting, const char *value, const List *results)
 {
-	encode_command(out, text, setting, value, InvalidOid, NIL);
+	encode_command(out, text, setting, value, InvalidOid, results);
 }
 
 StringInfoData

@@ -49,11 +49,13 @@
 #include "access/parallel.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_authid.h"
 #include "commands/dbcommands.h"
 #include "commands/defrem.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/parse_node.h"
+#include "parser/parse_type.h"
 #include "tcop/dest.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
@@ -324,19 +326,29 @@ run_as_at_origin(void *arg)
 }
 
 static void
+store_settings(void *settings)
+{
+	PushActiveSnapshot(GetTransactionSnapshot());	/* the row may have values out of line */
+	(void) AlterFunction(make_parsestate(NULL), settings);
+	PopActiveSnapshot();
+	CommandCounterIncrement();
+}
+
+/* The role resolves the names. It may lack USAGE on the function's schema, which only ALTER FUNCTION needs. */
+static void
 alter_function(void *arg)
 {
 	const Command *command = arg;
 	ObjectWithArgs *function = command->settings->func;
 	char	   *name;
 	Oid			schema = QualifiedNameGetCreationNamespace(function->objname, &name);
+	ListCell   *lc;
 
 	function->objname = list_make2(makeString(get_namespace_name(schema)), makeString(name));	/* pg_catalog may have a namesake */
+	foreach(lc, function->objargs)
+		lfirst(lc) = makeTypeNameFromOid(LookupTypeNameOid(NULL, lfirst(lc), false), -1);
 	session_settings_apply(command->results);
-	PushActiveSnapshot(GetTransactionSnapshot());	/* the row may have values out of line */
-	(void) AlterFunction(make_parsestate(NULL), command->settings);
-	PopActiveSnapshot();
-	CommandCounterIncrement();
+	rights_in_session(GetSessionUserId(), BOOTSTRAP_SUPERUSERID, 0, store_settings, command->settings);
 }
 
 static bool
@@ -429,11 +441,11 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	{
 		shard_tree_replayed_mark = &has_mark;
 		set_times(r->xact_time, r->statement_time);
-		placeholders = ddl_allow_custom_settings(stmt);
+		placeholders = ddl_allow_custom_settings(stmt, r->results);
 		rights_in_session(session_role, role, ddl_restriction(stmt), run_as_at_origin, &command);
 		if (command.settings != NULL)
 		{
-			placeholders = ddl_allow_custom_settings((Node *) command.settings);
+			placeholders = ddl_allow_custom_settings((Node *) command.settings, NIL);
 			rights_in_session(session_role, role, ddl_restriction((Node *) command.settings), alter_function, &command);
 		}
 		local_shadows_restore(command.hidden);

@@ -16,11 +16,14 @@ extern int ddl_restriction(const Node *stmt);
  * them as an ALTER FUNCTION to run afterward, unrestricted. Otherwise return NULL.
  */
 extern AlterFunctionStmt *ddl_take_settings(Node *stmt, Oid role);
+/* At the origin, before the command: the results (DdlResult *) of its RESET ALL. */
+extern List *ddl_describe_resets(const Node *stmt);
 /*
- * Lets any role store the statement's settings of libraries that are not loaded. Pass the result to
- * the second function afterward, also after an error.
+ * Lets any role store the statement's settings of libraries that are not loaded, and makes RESET ALL
+ * follow the record's results. Pass the returned list to the second function afterward, also after
+ * an error.
  */
-extern List *ddl_allow_custom_settings(const Node *stmt);
-extern void ddl_restore_custom_settings(List *placeholders);
+extern List *ddl_allow_custom_settings(const Node *stmt, const List *results);
+extern void ddl_restore_custom_settings(List *saved);
 
 #endif

@@ -25,9 +25,10 @@ typedef enum DdlResultKind
 		10, /* search_path's reset value; session_replication_role. Also see extension_script.c. */
 	RESULT_SCRIPT_STEP = 11, /* empty; when the command runs in that script (extension_script.c) */
 	RESULT_NO_ADOPTION = 12, /* both empty: this IF NOT EXISTS does not end a concurrent build */
-	RESULT_ADOPTION = 13	 /* empty; the definition of the non-unique index that it adopts */
+	RESULT_ADOPTION = 13,	 /* empty; the definition of the non-unique index that it adopts */
+	RESULT_RESET = 14 /* name of a stored custom setting; "t" if RESET ALL removes it, or "f" */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_ADOPTION
+#define RESULT_KIND_MAX RESULT_RESET
 
 typedef struct DdlResult
 {

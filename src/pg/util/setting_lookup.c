@@ -7,6 +7,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "catalog/pg_db_role_setting.h"
+#include "catalog/pg_type_d.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -41,36 +42,42 @@ const char *setting_exact_value(const struct config_generic *setting)
 	return value != NULL ? value : "";
 }
 
-char *setting_stored_value(Oid database, const char *name)
+ArrayType *setting_stored_array(Oid database, Oid role)
 {
 	Relation catalog = table_open(DbRoleSettingRelationId, AccessShareLock);
-	char *prefix = psprintf("%s=", name);
-	char *value = NULL;
 	ScanKeyData keys[2];
 	SysScanDesc scan;
 	HeapTuple row;
 	Datum array = 0;
 	bool is_null = true;
+	ArrayType *copy;
 
 	ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
 				ObjectIdGetDatum(database));
 	ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ,
-				ObjectIdGetDatum(InvalidOid));
+				ObjectIdGetDatum(role));
 	scan = systable_beginscan(catalog, DbRoleSettingDatidRolidIndexId, true, NULL, 2, keys);
 	row = systable_getnext(scan);
 	if (HeapTupleIsValid(row))
 		array = heap_getattr(row, Anum_pg_db_role_setting_setconfig, RelationGetDescr(catalog),
 							 &is_null);
-	if (!is_null)
-	{
-		ArrayIterator items = array_create_iterator(DatumGetArrayTypeP(array), 0, NULL);
-		Datum item;
-
-		while (array_iterate(items, &item, &is_null))
-			if (!is_null && strncmp(TextDatumGetCString(item), prefix, strlen(prefix)) == 0)
-				value = TextDatumGetCString(item) + strlen(prefix);
-	}
+	copy = is_null ? construct_empty_array(TEXTOID) : DatumGetArrayTypePCopy(array);
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
+	return copy;
+}
+
+char *setting_stored_value(Oid database, const char *name)
+{
+	ArrayIterator items =
+		array_create_iterator(setting_stored_array(database, InvalidOid), 0, NULL);
+	char *prefix = psprintf("%s=", name);
+	char *value = NULL;
+	Datum item;
+	bool is_null;
+
+	while (array_iterate(items, &item, &is_null))
+		if (!is_null && strncmp(TextDatumGetCString(item), prefix, strlen(prefix)) == 0)
+			value = TextDatumGetCString(item) + strlen(prefix);
 	return value;
 }

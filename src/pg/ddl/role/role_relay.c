@@ -26,6 +26,7 @@
  */
 #include "ddl/database/database_apply.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/restriction.h"
 #include "ddl/schema_keys.h"
 #include "role_local.h"
 #include "role_relay.h"
@@ -277,7 +278,7 @@ void ddl_role_relay_execute(const char *text, List *needed_roles)
 	StringInfoData record;
 	StringInfoData request;
 
-	ddl_record_encode(&record, text, DATABASE_RECORD_SETTING, "on");
+	ddl_record_encode(&record, text, DATABASE_RECORD_SETTING, "on", NIL);
 	begin_request(&request, RELAY_EXECUTE);
 	put_names(&request, needed_roles);
 	appendBinaryStringInfo(&request, record.data, record.len);
@@ -330,7 +331,7 @@ void ddl_role_relay(PlannedStmt *pstmt, const char *source, void (*run)(void *ar
 		return;
 	}
 	names = ddl_roles_names(stmt);
-	ddl_record_encode(&record, text, RECEIPT_SETTING, relay->receipt);
+	ddl_record_encode(&record, text, RECEIPT_SETTING, relay->receipt, ddl_describe_resets(stmt));
 	run(arg);
 	CommandCounterIncrement();
 
