@@ -344,4 +344,23 @@ def a_deadlock_names_the_schema_lock_only_if_it_is_in_the_cycle(c):
                 equal(queued.end(), "ok")
 
 
+@test
+def drop_owned_waits_for_the_writers_of_the_tables_that_it_reaches(c):
+    for objects in ("CREATE TABLE reached (id int, mood lodger.mood)",
+                    "CREATE TABLE lodger.reached (id int)",
+                    "CREATE TABLE reached (id int, room int REFERENCES lodger.room)",
+                    "CREATE TABLE reached (id int); CREATE POLICY p ON reached TO lodger"):
+        make(c, "CREATE ROLE lodger; CREATE SCHEMA AUTHORIZATION lodger; SET ROLE lodger;"
+             " CREATE TYPE mood AS ENUM (); CREATE TABLE room (id int PRIMARY KEY); RESET ROLE",
+             objects)
+        with Client(c, 1) as dropper, Client(c, 2) as writer:
+            writer.execute("SET search_path = lodger, public")
+            writer.execute("BEGIN; INSERT INTO reached VALUES (1)")
+            dropper.start("DROP OWNED BY lodger CASCADE")
+            wait_until_blocked(c, dropper, writer)
+            writer.execute("COMMIT")
+            equal(dropper.end(), "ok", objects)
+        make(c, "DROP TABLE IF EXISTS reached; DROP ROLE lodger")
+
+
 main()

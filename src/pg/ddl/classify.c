@@ -1048,8 +1048,10 @@ classify_grant(DdlCommand *c)
 static void
 classify_owned(DdlCommand *c)
 {
+	const DropOwnedStmt *drop = IsA(c->stmt, DropOwnedStmt) ? (DropOwnedStmt *) c->stmt : NULL;
+
 	c->scope = DDL_CLUSTER;
-	c->relations = ddl_relations_of_roles(IsA(c->stmt, DropOwnedStmt) ? ((DropOwnedStmt *) c->stmt)->roles : ((ReassignOwnedStmt *) c->stmt)->roles);
+	c->relations = ddl_relations_of_roles(drop != NULL ? drop->roles : ((ReassignOwnedStmt *) c->stmt)->roles, drop);
 }
 
 static void

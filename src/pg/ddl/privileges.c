@@ -12,6 +12,7 @@
  */
 #include "privileges.h"
 
+#include "dependents.h"
 #include "util/catalog_scan.h"
 
 #include "access/genam.h"
@@ -202,7 +203,8 @@ static bool has_roles(List *rolespecs)
 	return true;
 }
 
-static List *add_relations_of(List *relids, Oid role)
+/* DROP OWNED also drops the policies that name no other role. */
+static List *add_relations_of(List *relids, Oid role, const DropOwnedStmt *drop)
 {
 	Relation catalog = table_open(SharedDependRelationId, AccessShareLock);
 	ScanKeyData keys[2];
@@ -218,22 +220,28 @@ static List *add_relations_of(List *relids, Oid role)
 	{
 		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
 
-		if (form->deptype == SHARED_DEPENDENCY_OWNER && form->dbid == MyDatabaseId &&
-			form->classid == RelationRelationId && ddl_relation_scope(form->objid) == DDL_CLUSTER)
+		if (form->dbid != MyDatabaseId ||
+			(form->deptype != SHARED_DEPENDENCY_OWNER && form->deptype != SHARED_DEPENDENCY_POLICY))
+			continue;
+		if (form->classid == RelationRelationId && ddl_relation_scope(form->objid) == DDL_CLUSTER)
 			relids = lappend_oid(relids, form->objid);
+		if (drop != NULL)
+			relids = list_concat(
+				relids, ddl_dependent_relations(&(ObjectAddress){form->classid, form->objid, 0},
+												drop->behavior));
 	}
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 	return relids;
 }
 
-List *ddl_relations_of_roles(List *rolespecs)
+List *ddl_relations_of_roles(List *rolespecs, const DropOwnedStmt *drop)
 {
 	List *relids = NIL;
 	ListCell *lc;
 
 	foreach (lc, rolespecs)
-		relids = add_relations_of(relids, get_rolespec_oid(lfirst_node(RoleSpec, lc), true));
+		relids = add_relations_of(relids, get_rolespec_oid(lfirst_node(RoleSpec, lc), true), drop);
 	return relids;
 }
 

@@ -6,7 +6,7 @@
 
 #include "ddl_internal.h"
 
-/* The replicated relations that these roles own. */
-extern List *ddl_relations_of_roles(List *rolespecs);
+/* The replicated relations that these roles own, and those that `drop` reaches unless it is NULL. */
+extern List *ddl_relations_of_roles(List *rolespecs, const DropOwnedStmt *drop);
 
 #endif
