@@ -173,4 +173,20 @@ def an_end_trigger_draws_from_the_changed_sequence(c):
     expect(c, "u", "(1) (2) (3) (7) (8)")
 
 
+@test
+def the_index_builds_of_an_end_trigger_are_not_compared_with_other_nodes(c):
+    """Only the origin runs the trigger's REINDEX or CLUSTER, and it finds more rows."""
+    make(c, "CREATE FUNCTION same(int) RETURNS int IMMUTABLE LANGUAGE plpgsql"
+         " AS 'BEGIN RETURN $1; END'")
+    for table, rebuild in (("t", "REINDEX TABLE t"), ("u", "REINDEX TABLE u"),
+                           ("u", "CLUSTER u USING u_same")):
+        with trigger(c, "ddl_command_end", "INSERT INTO %s VALUES (2); %s" % (table, rebuild),
+                     "CREATE TABLE u AS TABLE t; CREATE INDEX u_same ON u (same(v))"):
+            c.execute(2, "CREATE INDEX ON t (same(v))")
+        expect(c, table, "(1) (2)")
+        for node in c:
+            equal(c.value(node, "SET enable_seqscan = off; SELECT v FROM %s WHERE same(v) = 2"
+                          % table), "2")
+
+
 main()

@@ -614,11 +614,17 @@ run_with_triggers(void *call)
 	event_triggers_run_command(run_schema_command, call);
 }
 
+static void
+run_with_own_builds(void *call)
+{
+	index_digest_run_nested(run_with_triggers, call);
+}
+
 /* A command of an event trigger or a function must not use the type OIDs of the command around it. */
 static void
 run_with_own_oids(void *call)
 {
-	type_oids_run(InvalidOid, run_with_triggers, call);
+	type_oids_run(InvalidOid, run_with_own_builds, call);
 }
 
 /* A member's session of another database. Its own commands are of no concern to the cluster, but roles are everybody's. */

@@ -125,6 +125,24 @@ void index_digest_run(const List *results, void (*run)(void *arg), void *arg)
 		AtEOXact_GUC(true, level);
 }
 
+void index_digest_run_nested(void (*run)(void *arg), void *arg)
+{
+	bool was_enabled = is_enabled;
+	bool was_everywhere = is_everywhere;
+
+	is_enabled = is_everywhere = false;
+	PG_TRY();
+	{
+		run(arg);
+	}
+	PG_FINALLY();
+	{
+		is_enabled = was_enabled;
+		is_everywhere = was_everywhere;
+	}
+	PG_END_TRY();
+}
+
 /* ---- during a build ---- */
 
 static List *standard_settings(void)

@@ -23,6 +23,8 @@ typedef struct BuildScan
 
 /* Call `run`. If the results say that it builds an index with user code, digest its builds. */
 extern void index_digest_run(const List *results, void (*run)(void *arg), void *arg);
+/* Call `run` for any command at its origin. Other nodes do not run it with a command around it. */
+extern void index_digest_run_nested(void (*run)(void *arg), void *arg);
 /* Digest the builds of this process from now on, or stop doing so. For concurrent builds. */
 extern void index_digest_enable(bool is_enabled);
 
