@@ -4,10 +4,11 @@ before, meanwhile and at the end, from any node, and what is left when a node di
 import os
 import signal
 import threading
+import time
 
 from harness import *
 from scenario import *
-from stuck import wait_stuck
+from stuck import mislay, put_back, wait_stuck
 
 setup(nodes=3)
 
@@ -329,6 +330,36 @@ def node_that_applies_nothing_is_not_waited_for(c):
 	c.wait_ready()
 	valid_everywhere(c, "t_without_3")
 	unique_everywhere(c, "t_unique_without_3", "t", "b, id")
+
+
+@test
+def builder_of_a_stuck_node_backs_off(c):
+	"""Its update of its row conflicts with a change that the node cannot apply, and each attempt adds an entry to the log."""
+	make(c, "CREATE TABLE blocker (id int PRIMARY KEY)")
+	session = Session(c, 1)
+	def conflicts():
+		return metric(c, 3, "nodedb_conflicts_total")
+	def run():
+		session.start("CREATE INDEX CONCURRENTLY t_backoff ON t (a)")
+		builds(c, 3, "t_backoff")
+		mislay(c, "blocker", 3)
+		c.execute(1, "INSERT INTO blocker VALUES (1)")
+		wait_stuck(c, 3)
+		c.execute(1, "SELECT pg_cancel_backend($1)", session.pid)
+		equal(session.end(), "57014")
+	with session:
+		before = conflicts()
+		waiting_for(c, 3, run)
+	try:
+		poll("the longest pause", lambda: conflicts() >= before + 10, SECONDS)
+		began, before = time.monotonic(), conflicts()
+		poll("more attempts", lambda: conflicts() >= before + 5, SECONDS)
+		elapsed = time.monotonic() - began
+		assert elapsed > 1, "five attempts in %.2f s" % elapsed
+	finally:
+		put_back(c, "blocker", 3)
+	c.wait_ready()
+	nowhere(c, "t_backoff")
 
 
 # ---- unique ones ----
