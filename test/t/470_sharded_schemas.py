@@ -1048,6 +1048,25 @@ def a_row_that_changes_shards_fires_its_update_triggers(c):
 
 
 @test
+def cascades_precede_the_checks_of_rows_that_change_shards(c):
+    with schema(c, "cascading", """
+            CREATE TABLE firm (t int PRIMARY KEY); CREATE TABLE kind (id int PRIMARY KEY);
+            CREATE TABLE part (t int PRIMARY KEY REFERENCES firm ON UPDATE CASCADE,
+                whole int REFERENCES part ON UPDATE CASCADE ON DELETE CASCADE,
+                kind int REFERENCES kind);
+            INSERT INTO firm SELECT generate_series(1, 60);
+            INSERT INTO part SELECT i, greatest(i / 2, 1) FROM generate_series(1, 20) i""") as p:
+        p.shard("part")
+        for t in range(1, 9):
+            for new in 41, 42, 43:
+                move = f"UPDATE part SET t = {new}, whole = {t}%s WHERE t = {t}"
+                p.run(f"BEGIN; {move % ''}; TABLE part", "ROLLBACK")
+                p.fail("23503", move % ", kind = 1")
+        p.run("UPDATE part SET t = t + 21", "TABLE part", "UPDATE firm SET t = t + 101",
+              "TABLE part", "DELETE FROM part WHERE t = 124", "TABLE part")
+
+
+@test
 def triggers_see_the_table_and_no_false_events(c):
     with schema(c, "audited", f"""
             CREATE TABLE log (t int, id int, day date) PARTITION BY RANGE (day);

@@ -176,6 +176,8 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 		HeapTuple	old = fetch_old(rel, tid, &stored, &buffer);
 
 		(changing_part ? writeset_move : writeset_delete) (rel, old);
+		if (changing_part)
+			moved_rows_note(rel);
 		claims_note_change(rel, old, NULL);
 		release_old(old, buffer);
 	}

@@ -18,6 +18,11 @@ extern UtilityHook claims_utility;
 extern void claims_at_xact(XactEvent event);
 extern void claims_at_subxact(SubXactEvent event, SubTransactionId mine);
 
+/* ---- moved_rows.c ---- */
+
+/* Call this when an UPDATE takes a row out of this partition. */
+extern void moved_rows_note(Relation rel);
+
 /* ---- arbiters.c ---- */
 
 extern ExecutorHook arbiters_executor_run;

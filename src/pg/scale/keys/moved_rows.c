@@ -11,13 +11,16 @@
  */
 #include "moved_rows.h"
 
+#include "keys.h"
+
 #include "scale/remote/parents.h"
+#include "shard_tree.h"
 
 #include "access/tableam.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "utils/fmgroids.h"
+#include "utils/rel.h"
 #include "utils/snapmgr.h"
 
 typedef struct Check
@@ -35,24 +38,16 @@ typedef struct Statement
 } Statement;
 
 static Statement *finishing;
-static bool may_cascade; /* the transaction has removed a value that can have an ON UPDATE action */
+static bool has_moved_rows; /* in this transaction */
 
-void moved_rows_note_removal(Relation shard)
+void moved_rows_note(Relation rel)
 {
-	const TriggerDesc *triggers = shard->trigdesc;
-
-	for (int i = 0; !may_cascade && triggers != NULL && i < triggers->numtriggers; i++)
-	{
-		Oid action = triggers->triggers[i].tgfoid;
-
-		may_cascade = action == F_RI_FKEY_CASCADE_UPD || action == F_RI_FKEY_SETNULL_UPD ||
-					  action == F_RI_FKEY_SETDEFAULT_UPD;
-	}
+	has_moved_rows |= OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
 }
 
 void moved_rows_forget(void)
 {
-	may_cascade = false;
+	has_moved_rows = false;
 }
 
 Datum moved_rows_check_insert(PG_FUNCTION_ARGS)
@@ -61,7 +56,7 @@ Datum moved_rows_check_insert(PG_FUNCTION_ARGS)
 	MemoryContext caller;
 	Check *check;
 
-	if (finishing == NULL || !may_cascade || !CALLED_AS_TRIGGER(fcinfo) ||
+	if (finishing == NULL || !has_moved_rows || !CALLED_AS_TRIGGER(fcinfo) ||
 		!event->tg_trigger->tgisinternal || !event->tg_trigger->tgisclone ||
 		event->tg_trigslot->tts_mcxt != finishing->memory)
 		return parents_check_insert(fcinfo);
@@ -120,11 +115,10 @@ static void finish_statement(QueryDesc *query, const ExecutorCall *call)
 
 void moved_rows_executor(QueryDesc *query, const ExecutorCall *call)
 {
-	bool updates = query->operation == CMD_UPDATE || query->operation == CMD_MERGE;
+	bool changes_rows = query->operation != CMD_SELECT && query->operation != CMD_INSERT;
 
-	/* ExecutorFinish() may still have WITH queries to run. */
-	if (call->phase == EXECUTOR_FINISH &&
-		((updates && may_cascade) || query->plannedstmt->hasModifyingCTE))
+	/* The first row may move only in ExecutorFinish(), by a cascade or a WITH query. */
+	if (call->phase == EXECUTOR_FINISH && (changes_rows || query->plannedstmt->hasModifyingCTE))
 		finish_statement(query, call);
 	else
 		executor_next(query, call);

@@ -8,8 +8,6 @@
 
 #include "fmgr.h"
 
-/* Call this when a row of the shard has given up its value of a global key. */
-extern void moved_rows_note_removal(Relation shard);
 extern void moved_rows_forget(void);
 /* Calls executor_next(), and then runs the checks that were postponed meanwhile. */
 extern ExecutorHook moved_rows_executor;
