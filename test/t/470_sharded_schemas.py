@@ -951,6 +951,25 @@ def errors_name_the_table_and_its_constraints(c):
 
 
 @test
+def a_renamed_constraint_gives_up_its_old_name(c):
+    with schema(c, "relabeled", SHOP + """;
+            CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no''; END';
+            CREATE CONSTRAINT TRIGGER audit AFTER DELETE ON item DEFERRABLE
+                FOR EACH ROW EXECUTE FUNCTION refuse()""") as p:
+        p.shard("firm", "item")
+        p.run("ALTER TABLE item RENAME CONSTRAINT item_t_fkey TO owned",
+              "ALTER TABLE item RENAME CONSTRAINT audit TO review",
+              "BEGIN; SET CONSTRAINTS owned, review DEFERRED; DELETE FROM item;"
+              "INSERT INTO item VALUES (2, 1)", "ROLLBACK")
+        p.fail("42704", "SET CONSTRAINTS item_t_fkey DEFERRED", "SET CONSTRAINTS audit DEFERRED")
+        p.run("ALTER TABLE item ADD CONSTRAINT audit CHECK (v > 0),"
+              " ADD FOREIGN KEY (t) REFERENCES firm", *LISTINGS[-3:])
+        p.fail("23503", "INSERT INTO item VALUES (2, 1)")
+        p.run("ALTER TABLE item RENAME CONSTRAINT owned TO item_0_pkey")
+    same_schema(c)
+
+
+@test
 def statements_work_as_on_a_plain_table(c):
     with schema(c, "used", SHOP + "; CREATE TABLE tag (name text UNIQUE);"
                 "ALTER TABLE item DROP CONSTRAINT late, ADD tag text REFERENCES tag (name)") as p:

@@ -307,6 +307,47 @@ static bool move_to_schema(const UtilityCall *call, const AlterObjectSchemaStmt 
 	return true;
 }
 
+static char constraint_type(Oid constraint)
+{
+	HeapTuple row = SearchSysCacheCopy1(CONSTROID, ObjectIdGetDatum(constraint));
+
+	return row != NULL ? ((Form_pg_constraint) GETSTRUCT(row))->contype : '\0';
+}
+
+/*
+ * PostgreSQL leaves the old name to the shards' copies of a foreign key or a constraint trigger. SET
+ * CONSTRAINTS would then accept that name, and miss such a trigger under the new one.
+ */
+static bool rename_constraint(const UtilityCall *call, RenameStmt *stmt)
+{
+	Oid relid;
+	char type;
+	ListCell *cell;
+
+	if (stmt->renameType != OBJECT_TABCONSTRAINT ||
+		!is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
+		return false;
+	run_instead(call, (Node *) stmt, call->context);
+	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+	type = constraint_type(get_relation_constraint_oid(relid, stmt->newname, true));
+	if ((type != CONSTRAINT_FOREIGN && type != CONSTRAINT_TRIGGER) || !is_sharded(relid))
+		return true;
+	foreach (cell, find_inheritance_children(relid, AccessExclusiveLock))
+	{
+		Oid shard = lfirst_oid(cell);
+		Oid copy = get_relation_constraint_oid(shard, stmt->subname, true);
+		const char *name = stmt->newname;
+
+		if (constraint_type(copy) != type)
+			continue;
+		if (ConstraintNameIsUsed(CONSTRAINT_RELATION, shard, name))
+			name = ChooseConstraintName(name, NULL, "shard", get_rel_namespace(shard), NIL);
+		RenameConstraintById(copy, name);
+		CommandCounterIncrement();
+	}
+	return true;
+}
+
 static bool change_privileges(const UtilityCall *call, GrantStmt *stmt)
 {
 	stmt = shard_privileges_omit_shards(stmt);
@@ -519,6 +560,8 @@ void shard_commands_utility(UtilityCall *call)
 		is_done = move_to_schema(call, (AlterObjectSchemaStmt *) stmt);
 	else if (IsA(stmt, SecLabelStmt))
 		is_done = place_partition(call, (SecLabelStmt *) stmt);
+	else if (IsA(stmt, RenameStmt))
+		is_done = rename_constraint(call, (RenameStmt *) stmt);
 	else if (IsA(stmt, GrantStmt))
 		is_done = change_privileges(call, (GrantStmt *) stmt);
 	else if (IsA(stmt, AlterEnumStmt))
