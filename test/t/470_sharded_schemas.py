@@ -443,6 +443,20 @@ def one_command_can_strip_a_column_and_drop_it(c):
 
 
 @test
+def one_command_can_add_a_column_and_require_it(c):
+    with schema(c, "required", SHOP) as p:
+        p.shard("firm", "item")
+        p.fail("23502", "ALTER TABLE item ADD x int, ALTER x SET NOT NULL")
+        for change in ("ADD x int DEFAULT 1, ALTER x SET NOT NULL",
+                       "ALTER x DROP NOT NULL, ALTER x SET NOT NULL",
+                       "ALTER x SET NOT NULL, DROP x, ADD x int DEFAULT 2"):
+            p.run("ALTER TABLE item " + change)
+            p.fail("23502", *(f"INSERT INTO item VALUES ({t}, 2, 2, NULL)" for t in TENANTS))
+        p.run("ALTER TABLE item SET WITHOUT CLUSTER")
+    same_schema(c)
+
+
+@test
 def a_definition_can_qualify_its_columns(c):
     with schema(c, "qualified", "CREATE TABLE item (t int PRIMARY KEY, n int);"
                 " INSERT INTO item SELECT g, g FROM generate_series(1, 9) g") as p:

@@ -101,13 +101,34 @@ static bool switches_triggers(const AlterTableCmd *cmd)
 		   cmd->subtype == AT_EnableAlwaysTrig || cmd->subtype == AT_EnableReplicaTrig;
 }
 
-static bool is_replaced(const AlterTableCmd *cmd)
+/*
+ * PostgreSQL decides whether SET NOT NULL must reach the shards before it runs any subcommand. It then
+ * misses a new column, and skips the shards if the column is about to lose its old constraint.
+ */
+static bool sets_not_null_too_early(const AlterTableStmt *stmt, const AlterTableCmd *cmd)
+{
+	const ListCell *cell;
+
+	foreach (cell, cmd->subtype == AT_SetNotNull ? stmt->cmds : NIL)
+	{
+		const AlterTableCmd *other = lfirst(cell);
+
+		if ((other->subtype == AT_DropNotNull && strcmp(other->name, cmd->name) == 0) ||
+			(other->subtype == AT_AddColumn &&
+			 strcmp(((ColumnDef *) other->def)->colname, cmd->name) == 0))
+			return true;
+	}
+	return false;
+}
+
+static bool is_replaced(const AlterTableStmt *stmt, const AlterTableCmd *cmd)
 {
 	const Constraint *constraint = (Constraint *) cmd->def;
 
 	if (cmd->subtype == AT_AddConstraint)
 		return constraint->contype == CONSTR_EXCLUSION || constraint->indexname != NULL;
-	return changes_options(cmd);
+	return changes_options(cmd) || cmd->subtype == AT_DropCluster ||
+		   sets_not_null_too_early(stmt, cmd);
 }
 
 static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, Oid shard)
@@ -138,6 +159,8 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 	if (cmd->subtype == AT_ChangeOwner)
 		foreach (cell, shards)
 			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
+	else if (cmd->subtype == AT_SetNotNull)
+		shard_commands_alter(call, relid, cmd);
 	else if (switches_triggers(cmd))
 		foreach (cell, shards)
 			ddl_shards_follow_triggers(lfirst_oid(cell), true);
@@ -216,13 +239,13 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
-		if (is_replaced(cmd) || changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
+		if (is_replaced(stmt, cmd) || changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(stmt->relation->inh &&
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
 			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
-		if (!is_replaced(cmd) && !is_superseded(stmt, foreach_current_index(cell)))
+		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)))
 			rest.cmds = lappend(rest.cmds, cmd);
 	}
 	if ((for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds)) ||
