@@ -167,6 +167,8 @@ static ExecutorRow inner_executor_rows[] = {
 	{insert_batch_executor_start, insert_batch_executor_run},
 	/* Lets an INSERT into a sharded table return xmin and xmax, and guards moves of rows. */
 	{shard_statements_executor_start},
+	/* Makes each shard rebuild its hash table of a correlated subquery. */
+	{subplans_executor_start},
 	/* Checks the statement's new values of global keys in all shards. */
 	{NULL, claims_executor_run, claims_executor_run},
 	/* Lets ON CONFLICT find a row in another shard. It gets the input after a batch has read it. */

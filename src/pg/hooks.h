@@ -156,6 +156,7 @@ extern ExecutorHook row_access_executor_run;
 extern ExecutorHook row_access_executor_start;
 extern ExecutorHook session_executor_run;
 extern ExecutorHook session_executor_start;
+extern ExecutorHook subplans_executor_start;
 extern ExecutorHook witness_executor_start;
 
 /* ---- the planner ---- */

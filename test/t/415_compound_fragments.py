@@ -284,6 +284,18 @@ def a_subquery_follows_its_outer_row_at_the_coordinator(c):
                  "EXECUTE q", "BEGIN; DELETE FROM kind WHERE k = 2", "EXECUTE q", "ROLLBACK")
 
 
+@test
+def a_replica_rebuilds_the_hash_table_of_each_shard(c):
+    with Pair(c) as pair:
+        pair.run("SET enable_sort = off")
+        for other in range(8, 16):
+            query = (f"SELECT ARRAY(SELECT id FROM memo WHERE t IN (7, {other}) AND (id < 600"
+                     " OR k IN (SELECT k FROM kind WHERE n = a.n)) ORDER BY t, id)"
+                     " FROM task a WHERE t = 7 ORDER BY id")
+            pair.run(query)
+            pair.plan(query)
+
+
 def generate_join(rng):
     """Two sharded tables and two reference tables, joined in any order and manner."""
     def condition(new, old):

@@ -74,6 +74,20 @@ def a_hashed_subquery_runs_once_for_all_shards(c):
 
 
 @test
+def every_shard_rebuilds_its_hash_table_for_a_new_outer_row(c):
+    """PostgreSQL 15.20 passes this by itself, but 15.18 and 18.6 do not."""
+    inner = "id IN (SELECT i FROM generate_series(1, 60) i WHERE i % 7 = x)"
+    for value in (f"array(SELECT id FROM {{0}} WHERE id < 7 OR {inner} ORDER BY t, id LIMIT 50)",
+                  "array(SELECT (SELECT sum(id) FROM {0} WHERE y = 0 AND t < 4 OR " + inner +
+                  ") FROM generate_series(0, 1) y)"):
+        statement = ("SET LOCAL enable_sort = off;"
+                     f" SELECT {value} FROM generate_series(0, 6) x ORDER BY x")
+        expected = c.execute(1, statement.format("whole"))
+        equal(len(set(expected)), 7)
+        equal(c.execute(1, statement.format("sharded")), expected, statement)
+
+
+@test
 def a_serializable_lookup_notices_that_its_row_has_moved(c):
     c.execute(1, """CREATE TABLE job (id int PRIMARY KEY, t int, state text);
                     CREATE INDEX ON job (state); CREATE TABLE flag (n int);

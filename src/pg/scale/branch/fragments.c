@@ -24,6 +24,7 @@
 #include "scale/pushdown/plan_walk.h"
 #include "scale/pushdown/run.h"
 #include "scale/pushdown/settings.h"
+#include "scale/pushdown/subplans.h"
 #include "util/permission_hook.h"
 
 #include "access/table.h"
@@ -222,6 +223,7 @@ static void start_executor(QueryDesc *query)
 {
 	PushActiveSnapshot(query->snapshot);
 	WITH_PERMISSION_HOOK(NULL, standard_ExecutorStart(query, EXEC_FLAG_SKIP_TRIGGERS));
+	subplans_after_start(query);
 	PopActiveSnapshot();
 }
 

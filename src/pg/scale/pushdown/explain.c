@@ -38,9 +38,10 @@ void fragment_explain(CustomScanState *node, List *ancestors, ExplainState *expl
 
 static void list_tree(PlanState *node, List **nodes);
 
+/* The nodes that subplans.c adds are not instrumented. */
 static bool list_child(PlanState *node, List **nodes)
 {
-	if (!list_member_ptr(node->state->es_subplanstates, node))
+	if (node->instrument != NULL && !list_member_ptr(node->state->es_subplanstates, node))
 		list_tree(node, nodes);
 	return false;
 }

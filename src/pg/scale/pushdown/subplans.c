@@ -5,8 +5,10 @@
 
 #include "plan_walk.h"
 
+#include "hooks.h"
 #include "shard_tree.h"
 
+#include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "nodes/pathnodes.h"
@@ -116,4 +118,85 @@ void subplans_correct(PlannedStmt *statement)
 		if (bms_is_member(foreach_current_index(cell) + 1, survey.hashed))
 			lfirst(cell) = keep_rows(lfirst(cell));
 	statement->rewindPlanIDs = bms_union(statement->rewindPlanIDs, survey.hashed);
+}
+
+/* ---- a hash table for each shard ---- */
+
+/*
+ * Stands between a shard's hash table and the subplan that all shards share, and so has a chgParam
+ * that no other shard can clear. A Result without children only resets rs_done in a rescan.
+ */
+typedef struct Reader
+{
+	ResultState result;
+	PlanState *shared;
+} Reader;
+
+static TupleTableSlot *read_shared_rows(PlanState *node)
+{
+	Reader *reader = (Reader *) node;
+
+	if (!reader->result.rs_done)
+		ExecReScan(reader->shared);
+	reader->result.rs_done = true;
+	return ExecProcNode(reader->shared);
+}
+
+/* Only the node of keep_rows() has such an ID. */
+static bool is_shared_and_correlated(const PlanState *subplan)
+{
+	return subplan != NULL && IsA(subplan, MaterialState) && subplan->plan->plan_node_id < 0 &&
+		   !bms_is_empty(subplan->plan->extParam);
+}
+
+/* A stand-in takes the call's place in the list, so that rescans and EXPLAIN reach the subplan. */
+static bool add_readers(PlanState *node, void *unused)
+{
+	List *calls = NIL;
+	ListCell *cell;
+
+	foreach (cell, node->subPlan)
+	{
+		SubPlanState *call = lfirst(cell);
+		PlanState *shared = call->planstate;
+		SubPlanState *stand_in;
+		Reader *reader;
+
+		if (call->parent == NULL || !is_shared_and_correlated(shared))
+			continue;
+		lfirst(cell) = stand_in = makeNode(SubPlanState);
+		stand_in->subplan = call->subplan;
+		stand_in->planstate = shared;
+		reader = palloc(sizeof(Reader));
+		*reader = (Reader){.result.ps = {.type = T_ResultState,
+										 .plan = shared->plan,
+										 .state = shared->state,
+										 .ExecProcNode = read_shared_rows},
+						   .shared = shared};
+		call->planstate = &reader->result.ps;
+		calls = lappend(calls, call);
+	}
+	node->subPlan = list_concat(node->subPlan, calls);
+	return planstate_tree_walker(node, add_readers, NULL);
+}
+
+void subplans_after_start(QueryDesc *query)
+{
+	bool is_needed = false;
+	MemoryContext caller;
+	ListCell *cell;
+
+	foreach (cell, query->estate->es_subplanstates)
+		is_needed |= is_shared_and_correlated(lfirst(cell));
+	if (!is_needed)
+		return;
+	caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
+	(void) add_readers(query->planstate, NULL);
+	MemoryContextSwitchTo(caller);
+}
+
+void subplans_executor_start(QueryDesc *query, const ExecutorCall *call)
+{
+	executor_next(query, call);
+	subplans_after_start(query);
 }
