@@ -1196,6 +1196,16 @@ def a_transition_table_has_the_generated_values(c):
 
 
 @test
+def merge_with_a_subquery_inserts_into_a_pruned_shard(c):
+    with schema(c, "merged", "CREATE TABLE stock (t int, n int); CREATE TABLE extra (t int)") as p:
+        p.shard("stock")
+        p.run("INSERT INTO stock VALUES (1, 0); INSERT INTO extra VALUES (1), (1)",
+              "MERGE INTO stock USING generate_series(1, 8) i ON t = i AND t = 1"
+              " WHEN MATCHED THEN UPDATE SET n = (SELECT count(*) FROM extra WHERE t = stock.t)"
+              " WHEN NOT MATCHED THEN INSERT VALUES (i, -1)", "TABLE stock")
+
+
+@test
 def copy_fires_row_triggers_in_the_order_of_its_input(c):
     with schema(c, "copy_order", LINES) as p:
         p.shard("line")

@@ -1,6 +1,6 @@
 /*
  * statements.c: the forms of SQL that PostgreSQL treats differently on a partitioned table, and
- * that must keep working after a table is sharded: ONLY, COPY, system columns in RETURNING,
+ * that must keep working after a table is sharded: ONLY, COPY, MERGE, system columns in RETURNING,
  * and dropping a schema or owner that the table has left.
  */
 #include "as_table.h"
@@ -179,9 +179,33 @@ static void use_heap_slots(PlanState *state)
 	MemoryContextSwitchTo(caller);
 }
 
+/* ---- MERGE ---- */
+
+/*
+ * When a row is routed to a pruned shard, PostgreSQL prepares the first list of actions again for that
+ * shard, and fails on a subquery in UPDATE. It never runs these copies, because it does not scan there.
+ */
+static void omit_actions_of_pruned_shards(PlanState *state)
+{
+	ModifyTable *plan = (ModifyTable *) state->plan;
+	MemoryContext caller;
+
+	if (!IsA(state, ModifyTableState) || plan->operation != CMD_MERGE || state->subPlan == NIL ||
+		plan->rootRelation == 0)
+		return;
+	caller = MemoryContextSwitchTo(state->state->es_query_cxt);
+	plan = palloc(sizeof(ModifyTable));
+	*plan = *(ModifyTable *) state->plan;
+	plan->mergeActionLists = list_copy(plan->mergeActionLists);
+	linitial(plan->mergeActionLists) = NIL;
+	state->plan = &plan->plan;
+	MemoryContextSwitchTo(caller);
+}
+
 static void adapt_modification(PlanState *state)
 {
 	use_heap_slots(state);
+	omit_actions_of_pruned_shards(state);
 	shard_triggers_guard_moves(state);
 	transition_rows_watch(state);
 }
