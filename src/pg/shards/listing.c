@@ -17,6 +17,7 @@
 #include "util/catalog_scan.h"
 #include "util/process_mode.h"
 #include "util/rights.h"
+#include "util/user_code.h"
 
 #include "access/sysattr.h"
 #include "catalog/catalog.h"
@@ -406,10 +407,17 @@ static bool names_only_partitioned_kinds(const Findings *found)
 
 /* ---- the choice ---- */
 
+/* From version 17 on, PostgreSQL sets the same path for the query of a materialized view. */
+static bool has_path_of_own_functions(void)
+{
+	return strcmp(namespace_search_path, RIGHTS_OWN_PATH) == 0 &&
+		   (!InSecurityRestrictedOperation() || user_code_may_be_running());
+}
+
 static bool session_sees_shards(void)
 {
 	return nodedb_show_shards || MyBackendType != B_BACKEND || apply_active ||
-		   strcmp(namespace_search_path, RIGHTS_OWN_PATH) == 0 ||
+		   has_path_of_own_functions() ||
 		   strspn(namespace_search_path, "\"") == strlen(namespace_search_path);
 }
 
