@@ -1057,29 +1057,6 @@ def readers_of_a_table_may_read_its_shards(c):
     same_schema(c)
 
 
-@test
-def a_grant_on_all_tables_lets_nobody_write_to_a_shard(c):
-    with schema(c, "wide", SHOP + """; CREATE VIEW names AS SELECT name FROM firm;
-            CREATE TABLE plain (t serial); GRANT USAGE ON SCHEMA wide TO PUBLIC""") as p:
-        p.shard("firm", "item")
-        everything = "ON ALL TABLES IN SCHEMA wide"
-        rights = ("SELECT has_table_privilege('reader', name, kind), name, kind"
-                  " FROM unnest('{firm,item,names,plain,plain_t_seq}'::text[]) name,"
-                  " unnest('{SELECT,INSERT,UPDATE}'::text[]) kind")
-        p.run(f"GRANT ALL {everything} TO reader", rights,
-              "SET LOCAL ROLE reader; DELETE FROM item")
-        for node in c:
-            c.execute(node, "SET ROLE reader; TABLE wide.item_0")
-            for sql in "DELETE FROM wide.item_0", "TRUNCATE wide.item_1":
-                fails("42501", c.execute, node, "SET ROLE reader; " + sql)
-        p.run(f"REVOKE ALL {everything} FROM reader", rights)
-        fails("42501", c.execute, 2, "SET ROLE reader; TABLE wide.item_0")
-        p.run(f"GRANT INSERT {everything} TO keeper WITH GRANT OPTION",
-              f"SET LOCAL ROLE keeper; GRANT INSERT {everything} TO reader", rights,
-              f"SET LOCAL ROLE keeper; REVOKE INSERT {everything} FROM reader", rights)
-    same_schema(c)
-
-
 def check_warns(p, sql, text):
     p.sharded.notices.clear()
     p.sharded.execute(sql)

@@ -76,8 +76,6 @@ extern void shard_triggers_keep_copy_order(UtilityCall *call);
 extern void shard_privileges_pass_down(Oid relid);
 /* For partitions that have just become shards. They keep what they were granted. */
 extern void shard_privileges_adopt(Oid relid);
-/* Replaces ON ALL TABLES IN SCHEMA with a list without the shards. Returns `stmt` if there are none. */
-extern GrantStmt *shard_privileges_omit_shards(GrantStmt *stmt);
 extern void shard_privileges_follow_grant(const GrantStmt *stmt);
 extern bool shard_privileges_have_policies(Oid shard);
 /* Raise an error for a shard that a query names, and whose rows row security would all hide. */

@@ -371,14 +371,6 @@ static bool rename_constraint(const UtilityCall *call, RenameStmt *stmt)
 	return true;
 }
 
-static bool change_privileges(const UtilityCall *call, GrantStmt *stmt)
-{
-	stmt = shard_privileges_omit_shards(stmt);
-	run_instead(call, (Node *) stmt, call->context);
-	shard_privileges_follow_grant(stmt);
-	return true;
-}
-
 /* Release 0.6 labeled no shard in group 1, so such a table counts as sharded from its first label. */
 static bool place_partition(const UtilityCall *call, SecLabelStmt *stmt)
 {
@@ -560,6 +552,7 @@ static void check_new_defaults(const AlterTableStmt *stmt)
 void shard_commands_utility(UtilityCall *call)
 {
 	Node *stmt = call->pstmt->utilityStmt;
+	bool is_grant = IsA(stmt, GrantStmt); /* other commands can free their statement */
 	bool is_done = false;
 	Oid indexed = find_indexed_table(stmt);
 	Oid retyped = find_retyped_table(stmt);
@@ -585,12 +578,12 @@ void shard_commands_utility(UtilityCall *call)
 		is_done = place_partition(call, (SecLabelStmt *) stmt);
 	else if (IsA(stmt, RenameStmt))
 		is_done = rename_constraint(call, (RenameStmt *) stmt);
-	else if (IsA(stmt, GrantStmt))
-		is_done = change_privileges(call, (GrantStmt *) stmt);
 	else if (IsA(stmt, AlterEnumStmt))
 		enum_key_check_command((AlterEnumStmt *) stmt);
 	if (!is_done)
 		utility_next(call);
+	if (is_grant)
+		shard_privileges_follow_grant((GrantStmt *) stmt);
 	foreach (cell, OidIsValid(indexed) ? find_inheritance_children(indexed, AccessShareLock) : NIL)
 		rename_truncated_indexes(lfirst_oid(cell), first);
 	foreach (cell, OidIsValid(retyped) ? shard_tree_leaves(retyped) : NIL)

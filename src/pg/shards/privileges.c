@@ -25,7 +25,6 @@
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_policy.h"
-#include "nodes/makefuncs.h"
 #include "rewrite/rowsecurity.h"
 #include "storage/lmgr.h"
 #include "utils/acl.h"
@@ -33,10 +32,6 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
-
-static const char all_tables_kinds[] = {RELKIND_RELATION,		   RELKIND_VIEW,
-										RELKIND_MATVIEW,		   RELKIND_FOREIGN_TABLE,
-										RELKIND_PARTITIONED_TABLE, '\0'};
 
 static Acl *read_acl(Relation catalog, HeapTuple row, int column)
 {
@@ -247,51 +242,7 @@ void shard_privileges_adopt(Oid relid)
 	pass_to_shards(relid, &(GrantStmt){.is_grant = true});
 }
 
-/* Release 0.6 may have left a shard in another schema, or with another owner, than its table. */
-static bool follows_its_table(const FormData_pg_class *relation)
-{
-	FormData_pg_class table;
-
-	return relation->relispartition &&
-		   nodedb_pg_class(shard_tree_identify(relation->oid).table, &table) &&
-		   table.relowner == relation->relowner && table.relnamespace == relation->relnamespace;
-}
-
-GrantStmt *shard_privileges_omit_shards(GrantStmt *stmt)
-{
-	GrantStmt *named;
-	bool has_shards = false;
-	ListCell *cell;
-
-	if (stmt->objtype != OBJECT_TABLE || stmt->targtype != ACL_TARGET_ALL_IN_SCHEMA ||
-		!shard_tree_may_exist() || !shard_tree_is_supported())
-		return stmt;
-	named = copyObject(stmt);
-	named->targtype = ACL_TARGET_OBJECT;
-	named->objects = NIL;
-	foreach (cell, stmt->objects)
-	{
-		char *schema = strVal(lfirst(cell));
-		SysScanDesc scan =
-			catalog_scan_by_oid(RelationRelationId, InvalidOid, Anum_pg_class_relnamespace,
-								LookupExplicitNamespace(schema, false));
-		HeapTuple row;
-
-		while ((row = systable_getnext(scan)) != NULL)
-		{
-			const FormData_pg_class *form = (Form_pg_class) GETSTRUCT(row);
-
-			if (follows_its_table(form))
-				has_shards = true;
-			else if (strchr(all_tables_kinds, form->relkind) != NULL)
-				named->objects = lappend(named->objects,
-										 makeRangeVar(schema, pstrdup(NameStr(form->relname)), -1));
-		}
-		catalog_scan_end(scan);
-	}
-	return has_shards ? named : stmt;
-}
-
+/* ON ALL TABLES IN SCHEMA includes the shards by itself. */
 void shard_privileges_follow_grant(const GrantStmt *stmt)
 {
 	ListCell *cell;
