@@ -13,8 +13,6 @@ from postgres import MAJOR
 from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
                       stopped, wait_until_blocked)
 
-import stuck
-
 setup(nodes=3)
 
 TENANT = "current_setting('app.tenant')"
@@ -991,49 +989,6 @@ def a_function_with_settings_needs_only_the_privileges_of_the_origin(c):
     everywhere(c, "SELECT string_agg(proconfig::text, ' ' ORDER BY proname) FROM pg_proc"
                " WHERE pronamespace = 'box'::regnamespace",
                "{pg_trgm.similarity_threshold=1} {role=depositor}")
-
-
-@test
-def local_objects_do_not_shadow_replicated_ones(c):
-    """Node 2 prepares the commands, and node 3 replays them after their commit."""
-    objects = ("CREATE TABLE item (k int) USING {am}; CREATE VIEW seen AS SELECT 1;"
-               ' CREATE SEQUENCE "Drawn"; CREATE DOMAIN amount AS {type};'
-               " CREATE COLLATION sorted (locale = 'C');"
-               " CREATE TEXT SEARCH CONFIGURATION words (COPY = simple);"
-               " CREATE FUNCTION step({type}) RETURNS bool IMMUTABLE RETURN true;"
-               " CREATE FUNCTION alike(varchar, varchar) RETURNS bool IMMUTABLE RETURN true;"
-               " CREATE OPERATOR {operator} (LEFTARG = varchar, RIGHTARG = varchar,"
-               " FUNCTION = alike)")
-    own = ("SELECT array_agg(name ORDER BY name) FROM pg_depend,"
-           " pg_describe_object(classid, objid, 0) name WHERE refobjid = 'early'::regnamespace")
-    make(c, "CREATE SCHEMA early; CREATE SCHEMA late; CREATE ROLE viewer; SET search_path = late;"
-         + objects.format(am="nodedb", type="bigint", operator="===") + "; RESET search_path")
-    for node in 2, 3:
-        stuck.alone(c, node, "CREATE SCHEMA mine; SET search_path = early",
-                    objects.format(am="heap", type="int", operator="="),
-                    "CREATE VIEW only_here AS SELECT 1")
-    before = c.value(2, own)
-    c.stop(3)
-    migrate(c, "SET search_path = early, late", "GRANT SELECT ON item TO viewer",
-            "COMMENT ON TYPE amount IS 'late'", "ALTER TABLE item ADD a amount CHECK (step(1))",
-            "ALTER TABLE item ADD v varchar COLLATE sorted CHECK (v IN ('a'))",
-            """ALTER TABLE item ALTER k SET DEFAULT nextval('"Drawn"')""",
-            "CREATE INDEX ON item (to_tsvector('words', v))",
-            "ALTER VIEW seen RENAME TO renamed", "DROP VIEW IF EXISTS renamed, only_here",
-            "CREATE TABLE item (LIKE item)", "INSERT INTO item VALUES (1)",
-            "SET search_path = mine, late", "CREATE FUNCTION placed() RETURNS int RETURN 1")
-    c.start(3)
-    everywhere(c, "SELECT k + late.placed() FROM early.item", "2")
-    migrate(c, "DROP TABLE early.item")
-    c.wait_caught_up()
-    for node in 2, 3:
-        stuck.alone(c, node, "ALTER TABLE early.item_local RENAME TO item")
-        equal(c.value(node, own), before)
-        stuck.alone(c, node, "DROP SCHEMA mine; SET search_path = early; DROP TABLE item",
-                    'DROP VIEW seen, only_here; DROP SEQUENCE "Drawn"; DROP DOMAIN amount',
-                    "DROP COLLATION sorted; DROP TEXT SEARCH CONFIGURATION words",
-                    "DROP FUNCTION step, alike CASCADE")
-    same_schema(c)
 
 
 @test

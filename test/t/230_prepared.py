@@ -107,10 +107,6 @@ def a_different_definition_is_refused(c):
               " RETURNS int IMMUTABLE RETURN 0;"
               " CREATE FUNCTION first.size(point) RETURNS int RETURN 0;"
               " CREATE FUNCTION first.sort(point, point) RETURNS int RETURN 0")
-    # A replay would hide the objects if they were marked as node-local.
-    for name in "DOMAIN first.amount", "FUNCTION first.step", "FUNCTION first.size", \
-            "FUNCTION first.sort":
-        c.execute(2, "SECURITY LABEL FOR nodedb ON %s IS NULL" % name)
     for command, name in (
             ("CREATE TABLE public.t (a amount)", "table public.t"),
             ("ALTER TABLE item ADD a amount", "column a of table public.item"),
@@ -128,8 +124,7 @@ def a_different_definition_is_refused(c):
         error = fails("55000", c.execute, 1, "SET search_path = first, public; " + command)
         equal(name in str(error) and 'differently on node "node2"' in str(error), True, str(error))
         equal("first." in error.detail, True, error.detail)
-    c.execute(2, ALONE + "DROP DOMAIN first.amount;"
-              " DROP FUNCTION first.step, first.size, first.sort")
+    c.execute(2, "DROP DOMAIN first.amount; DROP FUNCTION first.step, first.size, first.sort")
 
 
 @needs(a_different_definition_is_refused)

@@ -24,7 +24,6 @@
 #include "index_outdated.h"
 #include "index_unshared.h"
 #include "local_rename.h"
-#include "local_shadows.h"
 #include "renames.h"
 #include "branches.h"
 #include "session_settings.h"
@@ -174,8 +173,6 @@ typedef struct Command
 	const List *results;
 	PlannedStmt *planned;
 	AlterFunctionStmt *settings;	/* see ddl_take_settings() */
-	List	   *hidden;			/* see local_shadows_hide() */
-	List	   *renamed;		/* see ddl_local_rename() */
 } Command;
 
 static void
@@ -204,6 +201,7 @@ run_command(void *arg)
 	PlannedStmt *pstmt;
 	const DdlRefused *refused = ((Command *) arg)->refused;
 	DdlTrust	trust;
+	List	   *renamed = NIL;
 	List	   *sheltered = NIL;
 	List	   *invalid_keys = NIL;
 	bool		has_rows;
@@ -226,12 +224,10 @@ run_command(void *arg)
 	PushActiveSnapshot(GetTransactionSnapshot());
 	if (refused != NULL)
 	{
-		local_shadows_restore(((Command *) arg)->hidden);
 		ddl_local_resolve(refused);
 		if (refused->by_name)
 			ddl_roles_make_room(pstmt->utilityStmt);
-		((Command *) arg)->renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
-		((Command *) arg)->hidden = local_shadows_hide(pstmt->utilityStmt, text);
+		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
 		calls_before = function_calls_prepared;	/* those were nodedb's own queries */
 	}
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
@@ -258,6 +254,7 @@ run_command(void *arg)
 	if (has_rows)
 		ddl_matview_finish(pstmt->utilityStmt);
 	ddl_shelter_ends(sheltered);
+	ddl_local_rename_back(renamed);
 	if (ActiveSnapshotSet())
 		PopActiveSnapshot();
 	CommandCounterIncrement();
@@ -318,9 +315,8 @@ run_with_trusted_checks(void *arg)
 static void
 run_as_at_origin(void *arg)
 {
-	Command    *command = arg;
+	const Command *command = arg;
 
-	command->hidden = local_shadows_hide(linitial_node(RawStmt, command->parsed)->stmt, command->text);
 	session_settings_apply(command->results);
 	script_replay_command(command->results, run_with_trusted_checks, arg);
 }
@@ -448,10 +444,6 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 			placeholders = ddl_allow_custom_settings((Node *) command.settings, NIL);
 			rights_in_session(session_role, role, ddl_restriction((Node *) command.settings), alter_function, &command);
 		}
-		local_shadows_restore(command.hidden);
-		PushActiveSnapshot(GetTransactionSnapshot());
-		ddl_local_rename_back(command.renamed);
-		PopActiveSnapshot();
 	}
 	PG_FINALLY();
 	{
