@@ -246,7 +246,8 @@ def a_table_becomes_what_native_partitions_are(c):
 	for shard, index in c.execute(1, "SELECT i.indrelid::regclass, relname FROM pg_inherits JOIN pg_index i ON indexrelid = inhrelid JOIN pg_class x ON x.oid = inhrelid"
 								  " WHERE inhparent = 'native.by_identity'::regclass"):
 		make(c, "ALTER TABLE %s REPLICA IDENTITY USING INDEX %s" % (shard, index))		# PostgreSQL does not hand it down
-	for table, key in c.execute(1, "SELECT conrelid::regclass, conname FROM pg_constraint JOIN pg_inherits ON inhrelid = confrelid WHERE inhparent = 'native.main'::regclass"):
+	for table, key in c.execute(1, "SELECT conrelid::regclass, conname FROM pg_constraint JOIN pg_inherits ON inhrelid = confrelid WHERE inhparent = 'native.main'::regclass"
+								" AND conname ~ 'fkey[0-9]*$'"):		# PostgreSQL 18 already gives them names that no key can get
 		make(c, "ALTER TABLE {0} RENAME CONSTRAINT {1} TO {1}_shard".format(table, key))		# as hidden_keys.c names these parts
 	everything(c, "turned")
 	fill(c, "native")
