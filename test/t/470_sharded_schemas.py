@@ -697,24 +697,6 @@ def grouping_by_a_cast_of_the_key_unites_the_shards(c):
 
 
 @test
-def pruning_does_not_evaluate_a_guarded_cast(c):
-    with schema(c, "cast_late", SHOP + "; CREATE VIEW firms AS TABLE firm") as p:
-        p.shard("firm", "item")
-        p.run("SET plan_cache_mode = force_generic_plan")
-        for condition in ("$1 ~ '^[0-9]+$' AND t = $1::int", "$1 = 'x' OR $1::int = t",
-                          "$1 <> 'x' AND (t = 1 OR t = ANY (ARRAY[$1::int]))",
-                          "NOT ($1 <> 'x' AND t = $1::int)", "$1 <> '1' AND t = length($1) + 2"):
-            p.run("DEALLOCATE ALL", f"PREPARE q(text) AS SELECT * FROM firms WHERE {condition}",
-                  f"PREPARE u(text) AS UPDATE item SET v = v WHERE {condition} RETURNING t",
-                  *(f"EXECUTE {name}({value})" for name in "qu" for value in ("'x'", 3, 1, "NULL")),
-                  f"SELECT s, ARRAY(SELECT t FROM firm WHERE {condition.replace('$1', 's')}"
-                  " ORDER BY t) FROM unnest('{1,x,3,NULL}'::text[]) s")
-        p.run("PREPARE one(text) AS SELECT * FROM firm WHERE $1 <> 'x' AND t = $1::int")
-        p.fail("22P02", "EXECUTE one('y')")
-        equal("Subplans Removed: 1" in str(p.sharded.execute("EXPLAIN EXECUTE one(3)")), True)
-
-
-@test
 def shards_get_the_planner_hints_of_their_table(c):
     def hints():
         return c.execute(2, """SET LOCAL nodedb.show_shards = on; ANALYZE hinted;

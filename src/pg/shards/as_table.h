@@ -34,11 +34,6 @@ extern void own_schema_hide_from_search(Query *query);
 /* Adapts ALTER TABLE and CREATE INDEX, and ignores other commands. */
 extern void shard_definitions_adapt(UtilityCall *call);
 
-/* ---- guarded_casts.c ---- */
-
-/* Changes the conditions of a join tree, so that pruning raises no error that they would avoid. */
-extern void guarded_casts_protect(Node *from);
-
 /* ---- system_columns.c ---- */
 
 extern PlannerHook shard_system_columns_plan;

@@ -55,8 +55,6 @@ typedef struct CatalogReads
 	bool relations;
 	bool schemas;
 	bool types;
-	bool partitions; /* the statement also reads a partitioned table */
-	List *join_trees;
 } CatalogReads;
 
 static bool adapt_tables(Node *node, CatalogReads *reads)
@@ -68,14 +66,12 @@ static bool adapt_tables(Node *node, CatalogReads *reads)
 		return false;
 	if (!IsA(node, Query))
 		return expression_tree_walker(node, adapt_tables, reads);
-	reads->join_trees = lappend(reads->join_trees, query->jointree);
 	foreach (cell, query->rtable)
 	{
 		RangeTblEntry *table = lfirst(cell);
 		bool is_target = foreach_current_index(cell) + 1 == query->resultRelation;
 		bool is_insert_target = is_target && query->commandType == CMD_INSERT;
 
-		reads->partitions |= table->relkind == RELKIND_PARTITIONED_TABLE && !is_insert_target;
 		if (is_target && table->relkind == RELKIND_PARTITIONED_TABLE &&
 			query->commandType != CMD_DELETE)
 			shard_constraints_require_complete(table->relid);
@@ -101,13 +97,10 @@ static bool adapt_tables(Node *node, CatalogReads *reads)
 PlannedStmt *shard_statements_plan(Query *query, PlannerCall *call)
 {
 	CatalogReads reads = {0};
-	ListCell *cell;
 
 	if (query->commandType == CMD_INSERT)
 		named_shards_refuse_namesake(rt_fetch(query->resultRelation, query->rtable)->relid);
 	(void) adapt_tables((Node *) query, &reads);
-	foreach (cell, reads.partitions && shard_tree_may_exist() ? reads.join_trees : NIL)
-		guarded_casts_protect(lfirst(cell));
 	if (reads.schemas)
 		own_schema_hide(query);
 	if (reads.relations || reads.types)

@@ -93,8 +93,7 @@ static bool needs_more_than_parameters(Node *node, void *context)
 	if (IsA(node, Param))
 		return ((Param *) node)->paramkind != PARAM_EXTERN;
 	return !(IsA(node, FuncExpr) || IsA(node, OpExpr) || IsA(node, RelabelType) ||
-			 IsA(node, CoerceViaIO) || IsA(node, List) || IsA(node, CaseExpr) ||
-			 IsA(node, BoolExpr) || IsA(node, NullTest)) ||
+			 IsA(node, CoerceViaIO) || IsA(node, List)) ||
 		   check_functions_in_node(node, user_function_checker, NULL) ||
 		   expression_tree_walker(node, needs_more_than_parameters, context);
 }
