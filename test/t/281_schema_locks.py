@@ -363,4 +363,14 @@ def drop_owned_waits_for_the_writers_of_the_tables_that_it_reaches(c):
         make(c, "DROP TABLE IF EXISTS reached; DROP ROLE lodger")
 
 
+@test
+def drop_owned_does_not_lock_a_table_whose_policy_stays(c):
+    make(c, "CREATE ROLE caller; CREATE TABLE guarded ();"
+         " CREATE POLICY p ON guarded TO caller, postgres")
+    with c.connect(1) as dropper, c.connect(1) as reader:
+        reader.execute("BEGIN; TABLE guarded")
+        dropper.execute("SET lock_timeout = '5s'; DROP OWNED BY caller")
+    make(c, "DROP TABLE guarded; DROP ROLE caller")
+
+
 main()

@@ -26,13 +26,16 @@
 #include "catalog/pg_extension.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
+#include "catalog/pg_policy.h"
 #include "catalog/pg_shdepend.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "commands/user.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "parser/parse_type.h"
 #include "utils/acl.h"
+#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
@@ -203,7 +206,26 @@ static bool has_roles(List *rolespecs)
 	return true;
 }
 
-/* DROP OWNED also drops the policies that name no other role. */
+/* DROP OWNED drops a policy only if it names no other role. */
+static bool drops_policy(const DropOwnedStmt *drop, Oid policy)
+{
+	SysScanDesc scan =
+		catalog_scan_by_oid(PolicyRelationId, PolicyOidIndexId, Anum_pg_policy_oid, policy);
+	HeapTuple row = systable_getnext(scan);
+	List *dropped = roleSpecsToIds(drop->roles);
+	bool result = row != NULL;
+	bool is_null;
+	ArrayType *roles =
+		result ? DatumGetArrayTypeP(heap_getattr(row, Anum_pg_policy_polroles,
+												 RelationGetDescr(scan->heap_rel), &is_null))
+			   : NULL;
+
+	for (int i = 0; result && i < ARR_DIMS(roles)[0]; i++)
+		result = list_member_oid(dropped, ((Oid *) ARR_DATA_PTR(roles))[i]);
+	catalog_scan_end(scan);
+	return result;
+}
+
 static List *add_relations_of(List *relids, Oid role, const DropOwnedStmt *drop)
 {
 	Relation catalog = table_open(SharedDependRelationId, AccessShareLock);
@@ -220,8 +242,9 @@ static List *add_relations_of(List *relids, Oid role, const DropOwnedStmt *drop)
 	{
 		Form_pg_shdepend form = (Form_pg_shdepend) GETSTRUCT(tuple);
 
-		if (form->dbid != MyDatabaseId ||
-			(form->deptype != SHARED_DEPENDENCY_OWNER && form->deptype != SHARED_DEPENDENCY_POLICY))
+		if (form->dbid != MyDatabaseId || !(form->deptype == SHARED_DEPENDENCY_OWNER ||
+											(form->deptype == SHARED_DEPENDENCY_POLICY &&
+											 drop != NULL && drops_policy(drop, form->objid))))
 			continue;
 		if (form->classid == RelationRelationId && ddl_relation_scope(form->objid) == DDL_CLUSTER)
 			relids = lappend_oid(relids, form->objid);
