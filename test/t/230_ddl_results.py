@@ -13,6 +13,8 @@ from postgres import MAJOR
 from scenario import (SECONDS, Session, local, make, overtake, release, same_schema, stop_applier,
                       stopped, wait_until_blocked)
 
+import stuck
+
 setup(nodes=3)
 
 TENANT = "current_setting('app.tenant')"
@@ -989,6 +991,40 @@ def a_function_with_settings_needs_only_the_privileges_of_the_origin(c):
     everywhere(c, "SELECT string_agg(proconfig::text, ' ' ORDER BY proname) FROM pg_proc"
                " WHERE pronamespace = 'box'::regnamespace",
                "{pg_trgm.similarity_threshold=1} {role=depositor}")
+
+
+@test
+def a_local_object_does_not_take_the_place_of_a_commands_target(c):
+    """Node 2 prepares the commands, and node 3 replays them after their commit."""
+    objects = ("CREATE TABLE item USING {} AS SELECT 1 AS k; CREATE VIEW seen AS SELECT 1;"
+               " CREATE DOMAIN amount AS int; CREATE FUNCTION step() RETURNS int RETURN 1")
+    own = ("SELECT array_agg(name || coalesce(description, '') ORDER BY name), (SELECT relacl"
+           " FROM pg_class WHERE oid = 'early.item'::regclass), (SELECT item FROM early.item)"
+           " FROM pg_depend LEFT JOIN pg_description ON objoid = objid,"
+           " pg_describe_object(classid, objid, 0) name WHERE refobjid = 'early'::regnamespace")
+    make(c, "CREATE SCHEMA early; CREATE SCHEMA late; SET search_path = late;"
+         + objects.format("nodedb") + "; RESET search_path")
+    for node in 2, 3:
+        stuck.alone(c, node, "SET search_path = early", objects.format("heap"))
+    before = c.execute(2, own)
+    c.stop(3)
+    with c.connect(2) as reader:
+        reader.execute("BEGIN; TABLE early.item")
+        migrate(c, "SET search_path = early, late", "ALTER TABLE late.item ADD qualified int")
+        reader.execute("COMMIT")
+    for command in ("GRANT SELECT ON item TO PUBLIC", "COMMENT ON TYPE amount IS 'late'",
+                    "ALTER TABLE item ADD a int DEFAULT 2", "ALTER VIEW seen RENAME TO renamed",
+                    "DROP FUNCTION step", "ALTER TABLE item RENAME k TO key"):
+        migrate(c, "SET search_path = early, late", command)
+    c.start(3)
+    everywhere(c, "SELECT key + a FROM late.item", "3")
+    migrate(c, "SET search_path = early, late", "DROP TABLE item")
+    c.wait_caught_up()
+    for node in 2, 3:
+        equal(c.execute(node, own), before)
+        stuck.alone(c, node, "SET search_path = early",
+                    "DROP TABLE item; DROP VIEW seen; DROP DOMAIN amount; DROP FUNCTION step")
+    same_schema(c)
 
 
 @test

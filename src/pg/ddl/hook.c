@@ -39,6 +39,7 @@
 #include "index_order.h"
 #include "index_outdated.h"
 #include "session_settings.h"
+#include "local_rename.h"
 #include "names.h"
 #include "reserve.h"
 #include "restriction.h"
@@ -227,6 +228,7 @@ find_results(DdlCommand *c)
 	session_settings_describe(c);
 	c->results = list_concat(c->results, ddl_describe_resets(c->stmt));
 	folding_describe(c);
+	local_rename_describe_targets(c);
 }
 
 static void

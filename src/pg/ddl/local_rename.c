@@ -3,7 +3,8 @@
  *
  * Such an object becomes NAME_local. Only the command's text shows which names it needs. So every
  * local object that the text mentions is renamed before the command runs, and gets its name back
- * afterward if the name is still free.
+ * afterward if the name is still free. The same happens if a local object comes before the
+ * command's target in the search path.
  *
  * Invariants:
  * 1. Nothing is renamed until the command has failed twice (local_conflicts.c).
@@ -12,6 +13,7 @@
 #include "local_rename.h"
 
 #include "index_unshared.h"
+#include "results.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
 
@@ -37,6 +39,7 @@
 #include "mb/pg_wchar.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
+#include "utils/catcache.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -322,4 +325,98 @@ void local_rename_for_unique(const DdlRecord *record, const DdlRefused *refused)
 		report_renamed(linitial(found));
 	}
 	PopActiveSnapshot();
+}
+
+/* ---- local objects that hide a command's target ---- */
+
+static void describe_target(DdlCommand *c, Oid catalog, Oid object, bool (*is_visible)(Oid object))
+{
+	int cache = get_object_catcache_oid(catalog);
+	HeapTuple row = SearchSysCacheCopy1(cache, ObjectIdGetDatum(object));
+	bool isnull;
+	Datum name;
+	Datum schema;
+
+	if (row == NULL || object < FirstNormalObjectId || !is_visible(object))
+		return;
+	name = SysCacheGetAttr(cache, row, get_object_attnum_name(catalog), &isnull);
+	schema = SysCacheGetAttr(cache, row, get_object_attnum_namespace(catalog), &isnull);
+	results_add(c, RESULT_TARGET, NameStr(*DatumGetName(name)),
+				psprintf("%u %s", catalog, get_namespace_name(DatumGetObjectId(schema))));
+}
+
+void local_rename_describe_targets(DdlCommand *c)
+{
+	ListCell *cell;
+
+	foreach (cell, c->named)
+	{
+		const ObjectAddress *object = lfirst(cell);
+
+		if (object->classId == RelationRelationId)
+			describe_target(c, object->classId, object->objectId, RelationIsVisible);
+		else if (object->classId == TypeRelationId)
+			describe_target(c, object->classId, object->objectId, TypeIsVisible);
+		else if (object->classId == ProcedureRelationId)
+			describe_target(c, object->classId, object->objectId, FunctionIsVisible);
+	}
+}
+
+static bool is_local(Oid catalog, Oid object)
+{
+	return object >= FirstNormalObjectId &&
+		   ddl_object_scope(&(ObjectAddress){catalog, object, 0}) == DDL_NODE;
+}
+
+static bool has_local_object(Oid schema, Oid catalog, const char *name)
+{
+	CatCList *functions;
+	bool found = false;
+
+	if (catalog == RelationRelationId)
+		return is_local(catalog, get_relname_relid(name, schema));
+	if (catalog == TypeRelationId)
+		return is_local(catalog, GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid,
+												 CStringGetDatum(name), ObjectIdGetDatum(schema)));
+	functions = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
+	for (int i = 0; !found && i < functions->n_members; i++)
+	{
+		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&functions->members[i]->tuple);
+
+		found = form->pronamespace == schema && is_local(catalog, form->oid);
+	}
+	ReleaseSysCacheList(functions);
+	return found;
+}
+
+static void check_target(Oid catalog, const char *schema, const char *name, const char *text)
+{
+	Oid own_schema = get_namespace_oid(schema, true);
+	int count = fetch_search_path_array(NULL, 0);
+	Oid *path = palloc(count * sizeof(Oid));
+
+	count = Min(count, fetch_search_path_array(path, count));
+	/* Renaming locks the local object, so a command that names the schema does without it. */
+	for (int i = 0; i < count && path[i] != own_schema; i++)
+		if (has_local_object(path[i], catalog, name) && mentions(text, name) &&
+			strcasestr(text, psprintf("%s.", schema)) == NULL &&
+			strcasestr(text, psprintf("%s\".", schema)) == NULL)
+			ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+							errmsg("a node-local object in schema \"%s\" hides \"%s.%s\"",
+								   get_namespace_name(path[i]), schema, name)));
+	pfree(path);
+}
+
+void local_rename_check_targets(const List *results, const char *text)
+{
+	const ListCell *cell;
+
+	foreach (cell, results)
+	{
+		const DdlResult *result = lfirst(cell);
+		const char *space = result->kind == RESULT_TARGET ? strchr(result->value, ' ') : NULL;
+
+		if (space != NULL)
+			check_target(atooid(result->value), space + 1, result->key, text);
+	}
 }

@@ -12,4 +12,12 @@
  */
 extern void local_rename_for_unique(const DdlRecord *record, const DdlRefused *refused);
 
+/* At the origin: add a result with the schema of each target that the search path can find. */
+extern void local_rename_describe_targets(DdlCommand *c);
+/*
+ * Raise a name conflict if the search path would find a local object in the place of such a target.
+ * That object is then renamed while the command is repeated.
+ */
+extern void local_rename_check_targets(const List *results, const char *text);
+
 #endif

@@ -230,6 +230,8 @@ run_command(void *arg)
 		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
 		calls_before = function_calls_prepared;	/* those were nodedb's own queries */
 	}
+	if (refused == NULL || !refused->by_name)
+		local_rename_check_targets(((Command *) arg)->results, text);
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)

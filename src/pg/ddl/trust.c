@@ -10,6 +10,7 @@
  */
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "results.h"
 #include "dependents.h"
 #include "replayable.h"
 #include "ddl/role/roles.h"
@@ -290,6 +291,17 @@ begin_domain(AlterDomainStmt *stmt, DdlTrust *t)
 	return true;
 }
 
+static bool
+has_results_besides_targets(const List *results)
+{
+	ListCell   *lc;
+
+	foreach(lc, results)
+		if (((DdlResult *) lfirst(lc))->kind != RESULT_TARGET)
+			return true;
+	return false;
+}
+
 bool
 ddl_trust_begin(Node *stmt, const List *results, DdlTrust *t)
 {
@@ -298,7 +310,7 @@ ddl_trust_begin(Node *stmt, const List *results, DdlTrust *t)
 	shipping = InvalidTransactionId;
 	*t = (DdlTrust) {0};
 	if (IsA(stmt, AlterTableStmt))
-		return begin_table((AlterTableStmt *) stmt, t, shipped, results != NIL);
+		return begin_table((AlterTableStmt *) stmt, t, shipped, has_results_besides_targets(results));
 	if (IsA(stmt, AlterDomainStmt))
 		return begin_domain((AlterDomainStmt *) stmt, t);
 	if (IsA(stmt, DropRoleStmt))
