@@ -229,7 +229,8 @@ def a_later_transaction_of_a_procedure_gets_a_new_snapshot(c):
                      "FOR v IN SELECT 1 LOOP v := (TABLE latest); END LOOP",
                      "BEGIN v := latest() / 0; EXCEPTION WHEN OTHERS THEN v := latest(); END",
                      "CREATE TEMP TABLE own AS TABLE latest; v := (TABLE own)",
-                     "v := length(lo_get(22))"):
+                     "v := length(lo_get(22))",
+                     "v := length(pg_export_snapshot()) + txid_current(); v := (TABLE latest)"):
             number += 1
             after_a_missed_commit(
                 c, f"UPDATE latest SET n = {number}; SELECT lo_put(22, {number - 1}, 'a')",

@@ -649,8 +649,10 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 	if (settled_lxid == pg_lxid(MyProc))
 		return;
 	reads = tables_read(query->plannedstmt, NULL, &groups);
-	if (!must_read && !read_settles_early() && reads != READS_DISTRIBUTED &&
-		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
+	/* A procedure's cursor would hold the snapshot while the queries in its loop run. */
+	must_read |= read_settles_early() && ActivePortal != utility_portal;
+	if (!must_read && reads != READS_DISTRIBUTED &&
+		(IsTransactionBlock() || read_settles_early() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
 	settle_transaction(query);
 }
@@ -730,6 +732,9 @@ read_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, v
 {
 	if (access == OAT_FUNCTION_EXECUTE && !reader_called && concerned() && function_reads(object))
 		reader_called = true;
+	/* A simple expression of PL/pgSQL starts no plan, and such a function ties the transaction to its snapshot. */
+	if (access == OAT_FUNCTION_EXECUTE && object < FirstNormalObjectId && read_settles_early() && concerned() && function_reads(object))
+		read_function_begin();
 	/* The transaction that imports a snapshot does not depend on this transaction's commit. */
 	if (access == OAT_FUNCTION_EXECUTE && object == F_PG_EXPORT_SNAPSHOT && concerned())
 	{
