@@ -452,7 +452,10 @@ def one_command_can_add_a_column_and_require_it(c):
                        "ALTER x SET NOT NULL, DROP x, ADD x int DEFAULT 2"):
             p.run("ALTER TABLE item " + change)
             p.fail("23502", *(f"INSERT INTO item VALUES ({t}, 2, 2, NULL)" for t in TENANTS))
-        p.run("ALTER TABLE item SET WITHOUT CLUSTER")
+        p.run("ALTER TABLE item SET WITHOUT CLUSTER", "ALTER TABLE item ADD y int DEFAULT 1",
+              "ALTER TABLE item ALTER y DROP DEFAULT; CREATE UNIQUE INDEX by_y ON item (t, id, y)",
+              "ALTER TABLE item ADD IF NOT EXISTS y int, ALTER y SET NOT NULL,"
+              " REPLICA IDENTITY USING INDEX by_y")
     same_schema(c)
 
 
@@ -1097,6 +1100,13 @@ def cascades_precede_the_checks_of_rows_that_change_shards(c):
                 p.fail("23503", move % ", kind = 1")
         p.run("UPDATE part SET t = t + 21", "TABLE part", "UPDATE firm SET t = t + 101",
               "TABLE part", "DELETE FROM part WHERE t = 124", "TABLE part")
+        # Without a cascade, the check still precedes the application's trigger.
+        p.run("""CREATE TABLE sorted (t int, kind int REFERENCES kind);
+            INSERT INTO sorted VALUES (1); CREATE FUNCTION add_kind() RETURNS trigger
+                LANGUAGE plpgsql AS 'BEGIN INSERT INTO kind VALUES (NEW.kind); RETURN NULL; END';
+            CREATE TRIGGER z AFTER UPDATE ON sorted FOR EACH ROW EXECUTE FUNCTION add_kind()""")
+        p.shard("sorted")
+        p.fail("23503", *(f"UPDATE sorted SET t = {t}, kind = 2" for t in TENANTS))
 
 
 @test

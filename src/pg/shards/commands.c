@@ -127,8 +127,11 @@ static bool is_replaced(const AlterTableStmt *stmt, const AlterTableCmd *cmd)
 
 	if (cmd->subtype == AT_AddConstraint)
 		return constraint->contype == CONSTR_EXCLUSION || constraint->indexname != NULL;
-	return changes_options(cmd) || cmd->subtype == AT_DropCluster ||
-		   sets_not_null_too_early(stmt, cmd);
+	/* For an existing column, SET NOT NULL also stays, because other subcommands may need it. */
+	if (sets_not_null_too_early(stmt, cmd))
+		return get_attnum(RangeVarGetRelid(stmt->relation, NoLock, true), cmd->name) ==
+			   InvalidAttrNumber;
+	return changes_options(cmd) || cmd->subtype == AT_DropCluster;
 }
 
 static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, Oid shard)
@@ -156,11 +159,11 @@ static void alter_shards(const UtilityCall *call, Oid relid, const AlterTableCmd
 	List *shards = find_inheritance_children(relid, mode);
 	ListCell *cell;
 
+	if (cmd->subtype == AT_SetNotNull)
+		shard_commands_alter(call, relid, cmd);
 	if (cmd->subtype == AT_ChangeOwner)
 		foreach (cell, shards)
 			ATExecChangeOwner(lfirst_oid(cell), get_rolespec_oid(cmd->newowner, false), true, mode);
-	else if (cmd->subtype == AT_SetNotNull)
-		shard_commands_alter(call, relid, cmd);
 	else if (switches_triggers(cmd))
 		foreach (cell, shards)
 			ddl_shards_follow_triggers(lfirst_oid(cell), true);
@@ -239,7 +242,8 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
-		if (is_replaced(stmt, cmd) || changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
+		if (is_replaced(stmt, cmd) || sets_not_null_too_early(stmt, cmd) ||
+			changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
 			(stmt->relation->inh &&
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||

@@ -177,7 +177,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 
 		(changing_part ? writeset_move : writeset_delete) (rel, old);
 		if (changing_part)
-			moved_rows_note(rel);
+			moved_rows_note_removal(rel);
 		claims_note_change(rel, old, NULL);
 		release_old(old, buffer);
 	}

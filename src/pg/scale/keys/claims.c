@@ -166,7 +166,10 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 		if (old != NULL)
 			removed = old_values_hash(rel, part->index, values, nulls, &hash);
 		if (removed != OLD_VALUE_NONE)
+		{
+			moved_rows_note_removal(rel);
 			stream_order_note_removal(rel, part->key, removed == OLD_VALUE_HASHED ? &hash : NULL);
+		}
 		if (removed == OLD_VALUE_HASHED &&
 			(overlap = handover_find_overlap(rel, part, old, hash)) != NULL)
 			raise_duplicate(overlap, 0);

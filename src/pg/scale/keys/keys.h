@@ -20,8 +20,8 @@ extern void claims_at_subxact(SubXactEvent event, SubTransactionId mine);
 
 /* ---- moved_rows.c ---- */
 
-/* Call this when an UPDATE takes a row out of this partition. */
-extern void moved_rows_note(Relation rel);
+/* Call this when a row has left this partition, or has given up its value of a global key. */
+extern void moved_rows_note_removal(Relation rel);
 
 /* ---- arbiters.c ---- */
 

@@ -20,6 +20,7 @@
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 
@@ -38,16 +39,25 @@ typedef struct Statement
 } Statement;
 
 static Statement *finishing;
-static bool has_moved_rows; /* in this transaction */
+static bool may_cascade; /* the transaction has removed a value that can have an ON UPDATE action */
 
-void moved_rows_note(Relation rel)
+void moved_rows_note_removal(Relation rel)
 {
-	has_moved_rows |= OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
+	const TriggerDesc *triggers = rel->trigdesc;
+
+	for (int i = 0; !may_cascade && triggers != NULL && i < triggers->numtriggers; i++)
+	{
+		Oid action = triggers->triggers[i].tgfoid;
+
+		if (action == F_RI_FKEY_CASCADE_UPD || action == F_RI_FKEY_SETNULL_UPD ||
+			action == F_RI_FKEY_SETDEFAULT_UPD)
+			may_cascade = OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
+	}
 }
 
 void moved_rows_forget(void)
 {
-	has_moved_rows = false;
+	may_cascade = false;
 }
 
 Datum moved_rows_check_insert(PG_FUNCTION_ARGS)
@@ -56,7 +66,7 @@ Datum moved_rows_check_insert(PG_FUNCTION_ARGS)
 	MemoryContext caller;
 	Check *check;
 
-	if (finishing == NULL || !has_moved_rows || !CALLED_AS_TRIGGER(fcinfo) ||
+	if (finishing == NULL || !may_cascade || !CALLED_AS_TRIGGER(fcinfo) ||
 		!event->tg_trigger->tgisinternal || !event->tg_trigger->tgisclone ||
 		event->tg_trigslot->tts_mcxt != finishing->memory)
 		return parents_check_insert(fcinfo);
