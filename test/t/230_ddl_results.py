@@ -1003,18 +1003,23 @@ def a_local_object_does_not_take_the_place_of_a_commands_target(c):
            " FROM pg_depend LEFT JOIN pg_description ON objoid = objid,"
            " pg_describe_object(classid, objid, 0) name WHERE refobjid = 'early'::regnamespace")
     make(c, "CREATE SCHEMA early; CREATE SCHEMA late; SET search_path = late;"
-         + objects.format("nodedb") + "; RESET search_path")
+         + objects.format("nodedb") + "; RESET search_path",
+         "CREATE FUNCTION late.overloaded(int) RETURNS int RETURN 1")
     for node in 2, 3:
-        stuck.alone(c, node, "SET search_path = early", objects.format("heap"))
+        stuck.alone(c, node, "SET search_path = early", objects.format("heap"),
+                    "CREATE FUNCTION overloaded(text) RETURNS int RETURN 1")
     before = c.execute(2, own)
     c.stop(3)
     with c.connect(2) as reader:
         reader.execute("BEGIN; TABLE early.item")
-        migrate(c, "SET search_path = early, late", "ALTER TABLE late.item ADD qualified int")
+        migrate(c, "SET search_path = early, late", "ALTER TABLE late.item ADD qualified int",
+                "CREATE INDEX item_by_k ON late.item (k)", "DROP INDEX item_by_k",
+                "COMMENT ON FUNCTION overloaded(int) IS 'item'")
         reader.execute("COMMIT")
     for command in ("GRANT SELECT ON item TO PUBLIC", "COMMENT ON TYPE amount IS 'late'",
-                    "ALTER TABLE item ADD a int DEFAULT 2", "ALTER VIEW seen RENAME TO renamed",
-                    "DROP FUNCTION step", "ALTER TABLE item RENAME k TO key"):
+                    "ALTER TABLE item ADD a late.amount DEFAULT 2",
+                    "ALTER VIEW seen RENAME TO renamed", "DROP FUNCTION step",
+                    "ALTER TABLE item RENAME k TO key"):
         migrate(c, "SET search_path = early, late", command)
     c.start(3)
     everywhere(c, "SELECT key + a FROM late.item", "3")
@@ -1023,7 +1028,8 @@ def a_local_object_does_not_take_the_place_of_a_commands_target(c):
     for node in 2, 3:
         equal(c.execute(node, own), before)
         stuck.alone(c, node, "SET search_path = early",
-                    "DROP TABLE item; DROP VIEW seen; DROP DOMAIN amount; DROP FUNCTION step")
+                    "DROP TABLE item; DROP VIEW seen; DROP DOMAIN amount",
+                    "DROP FUNCTION step, overloaded")
     same_schema(c)
 
 

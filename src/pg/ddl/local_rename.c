@@ -16,6 +16,7 @@
 #include "results.h"
 #include "util/catalog_scan.h"
 #include "util/rights.h"
+#include "util/sql_tokens.h"
 
 #include "access/xact.h"
 #include "catalog/catalog.h"
@@ -35,8 +36,10 @@
 #include "catalog/pg_type.h"
 #include "commands/defrem.h"
 #include "commands/tablecmds.h"
+#include "common/keywords.h"
 #include "executor/spi.h"
 #include "mb/pg_wchar.h"
+#include "parser/scanner.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/catcache.h"
@@ -368,25 +371,51 @@ static bool is_local(Oid catalog, Oid object)
 		   ddl_object_scope(&(ObjectAddress){catalog, object, 0}) == DDL_NODE;
 }
 
-static bool has_local_object(Oid schema, Oid catalog, const char *name)
+/* A function hides only one that has the same argument types. */
+static bool is_hidden_by(Oid other_schema, Oid catalog, Oid schema, const char *name)
 {
 	CatCList *functions;
 	bool found = false;
 
 	if (catalog == RelationRelationId)
-		return is_local(catalog, get_relname_relid(name, schema));
+		return is_local(catalog, get_relname_relid(name, other_schema));
 	if (catalog == TypeRelationId)
-		return is_local(catalog, GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid,
-												 CStringGetDatum(name), ObjectIdGetDatum(schema)));
+		return is_local(catalog,
+						GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid, CStringGetDatum(name),
+										ObjectIdGetDatum(other_schema)));
 	functions = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
 	for (int i = 0; !found && i < functions->n_members; i++)
 	{
 		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&functions->members[i]->tuple);
 
-		found = form->pronamespace == schema && is_local(catalog, form->oid);
+		found =
+			form->pronamespace == other_schema && is_local(catalog, form->oid) &&
+			SearchSysCacheExists3(PROCNAMEARGSNSP, CStringGetDatum(name),
+								  PointerGetDatum(&form->proargtypes), ObjectIdGetDatum(schema));
 	}
 	ReleaseSysCacheList(functions);
 	return found;
+}
+
+static bool has_unqualified_name(const char *text, const char *name)
+{
+	core_yy_extra_type state;
+	core_yyscan_t scanner = scanner_init(text, &state, &ScanKeywords, ScanKeywordTokens);
+	core_YYSTYPE value;
+	YYLTYPE location;
+	int previous = 0;
+	int token;
+
+	state.escape_string_warning = false;
+	while ((token = core_yylex(&value, &location, scanner)) != 0)
+	{
+		if (previous != '.' && (token == TOKEN_IDENTIFIER || token > TOKEN_LAST_OPERATOR) &&
+			strcmp(value.str, name) == 0)
+			break;
+		previous = token;
+	}
+	scanner_finish(scanner);
+	return token != 0;
 }
 
 static void check_target(Oid catalog, const char *schema, const char *name, const char *text)
@@ -396,11 +425,8 @@ static void check_target(Oid catalog, const char *schema, const char *name, cons
 	Oid *path = palloc(count * sizeof(Oid));
 
 	count = Min(count, fetch_search_path_array(path, count));
-	/* Renaming locks the local object, so a command that names the schema does without it. */
 	for (int i = 0; i < count && path[i] != own_schema; i++)
-		if (has_local_object(path[i], catalog, name) && mentions(text, name) &&
-			strcasestr(text, psprintf("%s.", schema)) == NULL &&
-			strcasestr(text, psprintf("%s\".", schema)) == NULL)
+		if (is_hidden_by(path[i], catalog, own_schema, name) && has_unqualified_name(text, name))
 			ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 							errmsg("a node-local object in schema \"%s\" hides \"%s.%s\"",
 								   get_namespace_name(path[i]), schema, name)));

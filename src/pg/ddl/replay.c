@@ -230,7 +230,8 @@ run_command(void *arg)
 		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
 		calls_before = function_calls_prepared;	/* those were nodedb's own queries */
 	}
-	if (refused == NULL || !refused->by_name)
+	/* A branch cannot repeat a command. */
+	if (!ddl_in_branch && (refused == NULL || !refused->by_name))
 		local_rename_check_targets(((Command *) arg)->results, text);
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);

@@ -10,6 +10,7 @@
 #include "index_literals.h"
 
 #include "index_notes.h"
+#include "util/sql_tokens.h"
 #include "util/user_code.h"
 
 #include "catalog/pg_collation.h"
@@ -31,11 +32,6 @@
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/varlena.h"
-
-/* parser/scanner.h guarantees these numbers. The keywords follow the last operator. */
-#define TOKEN_IDENTIFIER 258
-#define TOKEN_STRING 261
-#define TOKEN_LAST_OPERATOR 274
 
 #define QUALIFIED_FUNCTION "^(\"[^\"]*\"|\\w+)\\.(\"[^\"]*\"|\\w+)\\s*\\("
 #define QUALIFIED_OPERATOR "^operator\\s*\\([^)]*\\."
