@@ -229,7 +229,7 @@ def a_later_transaction_of_a_procedure_gets_a_new_snapshot(c):
                      "FOR v IN SELECT 1 LOOP v := (TABLE latest); END LOOP",
                      "BEGIN v := latest() / 0; EXCEPTION WHEN OTHERS THEN v := latest(); END",
                      "CREATE TEMP TABLE own AS TABLE latest; v := (TABLE own)",
-                     "v := length(lo_get(22))",
+                     "v := length(lo_get(22))", "PERFORM lo_create(0); v := (TABLE latest)",
                      "v := length(pg_export_snapshot()) + txid_current(); v := (TABLE latest)"):
             number += 1
             after_a_missed_commit(

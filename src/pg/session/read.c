@@ -649,10 +649,8 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 	if (settled_lxid == pg_lxid(MyProc))
 		return;
 	reads = tables_read(query->plannedstmt, NULL, &groups);
-	/* A procedure's cursor would hold the snapshot while the queries in its loop run. */
-	must_read |= read_settles_early() && ActivePortal != utility_portal;
-	if (!must_read && reads != READS_DISTRIBUTED &&
-		(IsTransactionBlock() || read_settles_early() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
+	if (!must_read && !read_settles_early() && reads != READS_DISTRIBUTED &&
+		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
 	settle_transaction(query);
 }

@@ -23,7 +23,7 @@ extern void read_function_before_planning(Query *query);
 extern bool read_is_concerned(void);
 /* Whether a utility statement is running. */
 extern bool read_is_in_command(void);
-/* Whether a procedure is running, whose transactions settle their snapshots as blocks do. */
+/* Whether a procedure is running. Its first query settles a snapshot, even if it has no table. */
 extern bool read_settles_early(void);
 /* Whether the transaction has one snapshot for all statements, and that is not final yet. */
 extern bool read_is_unsettled(void);
