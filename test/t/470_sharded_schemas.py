@@ -1100,6 +1100,13 @@ def cascades_precede_the_checks_of_rows_that_change_shards(c):
                 p.fail("23503", move % ", kind = 1")
         p.run("UPDATE part SET t = t + 21", "TABLE part", "UPDATE firm SET t = t + 101",
               "TABLE part", "DELETE FROM part WHERE t = 124", "TABLE part")
+        p.run("""CREATE TABLE twice (t int REFERENCES kind ON UPDATE CASCADE, other int);
+            CREATE TABLE detour (id int PRIMARY KEY REFERENCES kind ON UPDATE CASCADE);
+            ALTER TABLE twice ADD FOREIGN KEY (other) REFERENCES detour ON UPDATE CASCADE;
+            INSERT INTO kind VALUES (1); INSERT INTO detour VALUES (1);
+            INSERT INTO twice VALUES (1, 1)""")
+        p.shard("twice")
+        p.run(*(f"UPDATE kind SET id = {t}" for t in (*TENANTS, 9)), "TABLE twice")
         # Without a cascade, the check still precedes the application's trigger.
         p.run("""CREATE TABLE sorted (t int, kind int REFERENCES kind);
             INSERT INTO sorted VALUES (1); CREATE FUNCTION add_kind() RETURNS trigger

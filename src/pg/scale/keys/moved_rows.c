@@ -17,12 +17,13 @@
 #include "shard_tree.h"
 
 #include "access/tableam.h"
+#include "catalog/pg_constraint.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 typedef struct Check
 {
@@ -39,20 +40,31 @@ typedef struct Statement
 } Statement;
 
 static Statement *finishing;
-static bool may_cascade; /* the transaction has removed a value that can have an ON UPDATE action */
+static bool
+	may_cascade; /* a shard that has lost a row or a key has a foreign key with an ON UPDATE action */
 
+static bool changes_referencing_rows(Oid constraint)
+{
+	HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
+	char action;
+
+	if (!HeapTupleIsValid(row))
+		return false;
+	action = ((Form_pg_constraint) GETSTRUCT(row))->confupdtype;
+	ReleaseSysCache(row);
+	return action == FKCONSTR_ACTION_CASCADE || action == FKCONSTR_ACTION_SETNULL ||
+		   action == FKCONSTR_ACTION_SETDEFAULT;
+}
+
+/* Both tables of a foreign key have its triggers. */
 void moved_rows_note_removal(Relation rel)
 {
 	const TriggerDesc *triggers = rel->trigdesc;
 
 	for (int i = 0; !may_cascade && triggers != NULL && i < triggers->numtriggers; i++)
-	{
-		Oid action = triggers->triggers[i].tgfoid;
-
-		if (action == F_RI_FKEY_CASCADE_UPD || action == F_RI_FKEY_SETNULL_UPD ||
-			action == F_RI_FKEY_SETDEFAULT_UPD)
-			may_cascade = OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
-	}
+		may_cascade = triggers->triggers[i].tgisinternal &&
+					  changes_referencing_rows(triggers->triggers[i].tgconstraint) &&
+					  OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
 }
 
 void moved_rows_forget(void)
