@@ -347,6 +347,10 @@ void claims_note_change(Relation rel, HeapTuple old, TupleTableSlot *row)
 {
 }
 
+void moved_rows_note_removal(Relation rel)
+{
+}
+
 void arbiters_before_insert(Relation rel, CommandId command)
 {
 }
