@@ -1609,4 +1609,17 @@ def resharding_keeps_an_indexs_search_path_and_reports_dropped_checks(c):
         p.run("SELECT t FROM k WHERE f(t) = 3", "DROP TABLE k")
 
 
+@test
+def a_migration_fails_before_its_shards_exhaust_the_memory(c):
+    additions = ["ADD c%d text DEFAULT '%s'" % (i, "x" * 20000) for i in range(40)]
+    c.execute(1, "CREATE TABLE widened (t int); SELECT nodedb.create_distributed_table("
+                 "'widened', 't', 16)")
+    with c.connect(1) as session:
+        fails("54000", session.execute, "ALTER TABLE widened " + ", ".join(additions))
+        fails("54000", session.execute, "; ".join("ALTER TABLE widened " + a for a in additions))
+        session.execute("ALTER TABLE widened " + ", ".join(additions[:2]))
+    equal(c.value(2, "INSERT INTO widened VALUES (1) RETURNING length(c0 || c1)"), "40000")
+    c.execute(1, "DROP TABLE widened")
+
+
 main()

@@ -10,6 +10,7 @@
 #include "ddl.h"
 #include "ddl_internal.h"
 #include "event_triggers.h"
+#include "cache_limit.h"
 #include "catalog_rows.h"
 #include "definitions.h"
 #include "index_unshared.h"
@@ -135,6 +136,7 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		ddl_refuse_mixed(get_rel_name(objid));
 	if (access == OAT_DROP && classid == RelationRelationId && !nodedb_replicate_ddl && !apply_active)
 		check_local_index_drop(objid, ((ObjectAccessDrop *) arg)->dropflags);
+	cache_limit_check(current);
 	if (access == OAT_POST_CREATE)
 		note_object(&current->created, classid, objid, subid);
 	else if (access == OAT_POST_ALTER)
@@ -163,6 +165,7 @@ ddl_touched_begin(DdlCommand *c)
 
 	if (c != NULL && c->scope == DDL_CLUSTER)
 		index_unshared_begin(c);
+	cache_limit_begin();
 	current = c;
 	return outer;
 }

@@ -1,0 +1,14 @@
+/*
+ * cache_limit.h: keeps ALTER TABLE on a sharded table from exhausting the memory of all nodes.
+ */
+#ifndef NODEDB_DDL_CACHE_LIMIT_H
+#define NODEDB_DDL_CACHE_LIMIT_H
+
+#include "ddl_internal.h"
+
+/* At the origin, before a command runs. */
+extern void cache_limit_begin(void);
+/* Call this whenever the command changes an object. Raises 54000 if it has passed the limit. */
+extern void cache_limit_check(const DdlCommand *c);
+
+#endif
