@@ -997,6 +997,7 @@ def a_function_with_settings_needs_only_the_privileges_of_the_origin(c):
 def a_local_object_does_not_take_the_place_of_a_commands_target(c):
     """Node 2 prepares the commands, and node 3 replays them after their commit."""
     objects = ("CREATE TABLE item USING {} AS SELECT 1 AS k; CREATE VIEW seen AS SELECT 1;"
+               " CREATE INDEX first ON item (k); CREATE INDEX second ON item (k);"
                " CREATE DOMAIN amount AS int; CREATE FUNCTION step() RETURNS int RETURN 1")
     own = ("SELECT array_agg(name || coalesce(description, '') ORDER BY name), (SELECT relacl"
            " FROM pg_class WHERE oid = 'early.item'::regclass), (SELECT item FROM early.item)"
@@ -1019,10 +1020,13 @@ def a_local_object_does_not_take_the_place_of_a_commands_target(c):
     for command in ("GRANT SELECT ON item TO PUBLIC", "COMMENT ON TYPE amount IS 'late'",
                     "ALTER TABLE item ADD a late.amount DEFAULT 2",
                     "ALTER VIEW seen RENAME TO renamed", "DROP FUNCTION step",
+                    "ALTER INDEX first RENAME TO third", "DROP INDEX second",
                     "ALTER TABLE item RENAME k TO key"):
         migrate(c, "SET search_path = early, late", command)
     c.start(3)
     everywhere(c, "SELECT key + a FROM late.item", "3")
+    everywhere(c, "SELECT schemaname || indexname FROM pg_indexes WHERE tablename = 'item'"
+                  " AND (schemaname = 'late' OR indexname = 'third')", "latethird")
     migrate(c, "SET search_path = early, late", "DROP TABLE item")
     c.wait_caught_up()
     for node in 2, 3:
@@ -1030,6 +1034,26 @@ def a_local_object_does_not_take_the_place_of_a_commands_target(c):
         stuck.alone(c, node, "SET search_path = early",
                     "DROP TABLE item; DROP VIEW seen; DROP DOMAIN amount",
                     "DROP FUNCTION step, overloaded")
+    same_schema(c)
+
+
+@test
+def drop_if_exists_spares_the_local_objects_of_other_nodes(c):
+    """Node 2 prepares the commands, and node 3 replays them after their commit."""
+    kinds = {"TABLE": "{0}_table USING {1} AS SELECT 1", "VIEW": "{0}_view AS SELECT 1",
+             "SEQUENCE": "{0}_sequence", "DOMAIN": "{0}_domain AS int", "SCHEMA": "{0}_schema",
+             "FUNCTION": "{0}_function() RETURNS int RETURN 1"}
+    make(c, *["CREATE %s %s" % (k, kinds[k].format("common", "nodedb")) for k in kinds])
+    for node in 2, 3:
+        stuck.alone(c, node, *["CREATE %s %s" % (k, kinds[k].format("own", "heap")) for k in kinds])
+    c.stop(3)
+    for kind in kinds:
+        migrate(c, "DROP {0} IF EXISTS own_{0}, common_{0}".format(kind))
+    c.start(3)
+    c.wait_caught_up()
+    for node in 2, 3:
+        equal(c.value(node, "TABLE own_table"), "1")
+        stuck.alone(c, node, *["DROP {0} own_{0}".format(kind) for kind in kinds])
     same_schema(c)
 
 

@@ -101,6 +101,7 @@ add_relation(DdlCommand *c, Oid relid)
 	{
 		ObjectAddress index;
 
+		c->named_indexes = lappend_oid(c->named_indexes, relid);
 		ObjectAddressSet(index, RelationRelationId, relid);
 		relid = ddl_owning_table(&index);
 		relkind = get_rel_relkind(relid);
@@ -809,8 +810,8 @@ is_node_kind(ObjectType type)
 	}
 }
 
-static bool
-is_relation_kind(ObjectType type)
+bool
+ddl_is_relation_kind(ObjectType type)
 {
 	switch (type)
 	{
@@ -857,7 +858,7 @@ classify_drop(DdlCommand *c)
 		Node	   *object = lfirst(lc);
 		ObjectAddress address = InvalidObjectAddress;
 
-		if (!is_relation_kind(stmt->removeType))
+		if (!ddl_is_relation_kind(stmt->removeType))
 			address = add_object(c, stmt->removeType, object);
 		else if (add_range(c, makeRangeVarFromNameList((List *) object)))
 			ObjectAddressSet(address, RelationRelationId, RangeVarGetRelid(makeRangeVarFromNameList((List *) object), NoLock, true));
@@ -1296,7 +1297,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->named = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
+	c->relations = c->named = c->named_indexes = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = false;
 	for (int i = 0; i < lengthof(shapes); i++)

@@ -30,7 +30,8 @@ typedef struct DdlCommand
 	List	   *relations;		/* oids of replicated relations that it locks: reserved before it runs */
 	List	   *as_named;		/* the same in the order in which the command locks them; may repeat one */
 	List	   *named;			/* ObjectAddress *: existing objects that it names */
-	List	   *checked;		/* those among them on which PostgreSQL requires a privilege */
+	List	   *named_indexes;	/* oids of indexes that it names, for which `named` may have only the table */
+	List	   *checked;		/* those among `relations` on which PostgreSQL requires a privilege */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
 	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
 	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */
@@ -111,6 +112,7 @@ extern List *ddl_sharding_locks(Oid relid);
 
 /* ---- classify.c: whom a command concerns, and what it locks ---- */
 extern void ddl_classify(DdlCommand *c);
+extern bool ddl_is_relation_kind(ObjectType type);
 /* Would CREATE TABLE of this name with this access method (NULL: the default) make a replicated table? */
 extern DdlScope ddl_create_scope(RangeVar *rel, const char *access_method);
 

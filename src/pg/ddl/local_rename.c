@@ -18,6 +18,7 @@
 #include "util/rights.h"
 #include "util/sql_tokens.h"
 
+#include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -352,6 +353,8 @@ void local_rename_describe_targets(DdlCommand *c)
 {
 	ListCell *cell;
 
+	foreach (cell, c->named_indexes)
+		describe_target(c, RelationRelationId, lfirst_oid(cell), RelationIsVisible);
 	foreach (cell, c->named)
 	{
 		const ObjectAddress *object = lfirst(cell);
@@ -445,4 +448,28 @@ void local_rename_check_targets(const List *results, const char *text)
 		if (space != NULL)
 			check_target(atooid(result->value), space + 1, result->key, text);
 	}
+}
+
+/* get_object_address() would raise an error for a relation of another kind. */
+static bool names_local_object(ObjectType type, Node *name)
+{
+	Relation owner = NULL;
+	ObjectAddress object;
+
+	if (ddl_is_relation_kind(type))
+		return is_local(RelationRelationId,
+						RangeVarGetRelid(makeRangeVarFromNameList((List *) name), NoLock, true));
+	object = get_object_address(type, name, &owner, AccessShareLock, true);
+	if (owner != NULL)
+		relation_close(owner, NoLock);
+	return is_local(object.classId, object.objectId);
+}
+
+void local_rename_spare(DropStmt *stmt)
+{
+	ListCell *cell;
+
+	foreach (cell, stmt->objects)
+		if (names_local_object(stmt->removeType, lfirst(cell)))
+			stmt->objects = foreach_delete_current(stmt->objects, cell);
 }

@@ -207,6 +207,8 @@ run_command(void *arg)
 	bool		has_rows;
 	bool		keeps_rows;
 	bool		to_run;
+	Node	   *stmt = linitial_node(RawStmt, parsed)->stmt;
+	bool		may_name_absent = IsA(stmt, DropStmt) && ((DropStmt *) stmt)->missing_ok && list_length(((DropStmt *) stmt)->objects) > 1;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	queries = pg_analyze_and_rewrite_fixedparams(linitial_node(RawStmt, parsed), text, NULL, 0, NULL);
@@ -233,6 +235,8 @@ run_command(void *arg)
 	/* A branch cannot repeat a command. */
 	if (!ddl_in_branch && (refused == NULL || !refused->by_name))
 		local_rename_check_targets(((Command *) arg)->results, text);
+	if (may_name_absent)
+		local_rename_spare((DropStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)
