@@ -14,11 +14,11 @@ import tempfile
 import threading
 
 from harness import (Cluster, Error, equal, fails, fixture, long_test, main, poll, same_everywhere,
-                     setup, test)
+                     setup, skip, test)
 from scenario import same_schema
 from cluster import BIN
 from manual import ROOT
-from postgres import MAJOR
+from postgres import MAJOR, has_assertions
 import replicas
 import untidy
 
@@ -1620,6 +1620,21 @@ def a_migration_fails_before_its_shards_exhaust_the_memory(c):
         session.execute("ALTER TABLE widened " + ", ".join(additions[:2]))
     equal(c.value(2, "INSERT INTO widened VALUES (1) RETURNING length(c0 || c1)"), "40000")
     c.execute(1, "DROP TABLE widened")
+
+
+@test
+def dropping_a_table_needs_no_memory_for_each_pair_of_columns(c):
+    if has_assertions():
+        skip("sanitizers keep freed memory")
+    peak = "SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\\s*(\\d+)')"
+    c.execute(1, "CREATE TABLE widest (t int, %s)"
+              % ", ".join("c%d text DEFAULT 'unset'" % i for i in range(600)))
+    c.execute(1, "SELECT nodedb.create_distributed_table('widest', 't', 4)")
+    with c.connect(1) as session:
+        before = int(session.value(peak))
+        session.execute("DROP TABLE widest")
+        growth_kb = int(session.value(peak)) - before
+    assert growth_kb < 60000, growth_kb
 
 
 main()

@@ -115,6 +115,8 @@ check_local_index_drop(Oid index, int flags)
 void
 ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int subid, void *arg)
 {
+	if (access == OAT_DROP && (apply_active || ddl_is_running()))
+		cache_limit_before_drop(&(ObjectAddress) {classid, objid, 0});
 	if (access == OAT_DROP && apply_active && classid == RelationRelationId)
 		ddl_keep_rows(objid, subid, ((ObjectAccessDrop *) arg)->dropflags);
 	if (access == OAT_POST_CREATE && apply_active && subid == 0 && !creating_extension)
