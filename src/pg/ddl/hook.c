@@ -18,6 +18,7 @@
  */
 #include "ddl.h"
 #include "bounds.h"
+#include "absent_names.h"
 #include "branches.h"
 #include "confined.h"
 #include "ddl/database/database_hook.h"
@@ -229,6 +230,7 @@ find_results(DdlCommand *c)
 	c->results = list_concat(c->results, ddl_describe_resets(c->stmt));
 	folding_describe(c);
 	local_rename_describe_targets(c);
+	absent_names_describe(c);
 }
 
 static void

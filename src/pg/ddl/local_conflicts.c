@@ -365,11 +365,11 @@ static void remember_obstacle(DdlRefused *refused, const ObjectAddress *object)
 	may_yield = true;
 }
 
-/* Does the error mean that a name was taken, or that PostgreSQL chose a different one? */
+/* Does the error mean that a name was taken or ambiguous, or that PostgreSQL chose a different one? */
 static bool is_name_conflict(int code)
 {
 	return code == ERRCODE_DUPLICATE_TABLE || code == ERRCODE_DUPLICATE_OBJECT ||
-		   code == ERRCODE_DUPLICATE_FUNCTION;
+		   code == ERRCODE_DUPLICATE_FUNCTION || code == ERRCODE_AMBIGUOUS_FUNCTION;
 }
 
 static void remember_failure(const DdlLocalConflicts *t, const DdlRecord *r, int code)

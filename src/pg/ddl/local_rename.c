@@ -18,7 +18,6 @@
 #include "util/rights.h"
 #include "util/sql_tokens.h"
 
-#include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
@@ -34,6 +33,8 @@
 #include "catalog/pg_statistic_ext.h"
 #include "catalog/pg_ts_config.h"
 #include "catalog/pg_ts_dict.h"
+#include "catalog/pg_ts_parser.h"
+#include "catalog/pg_ts_template.h"
 #include "catalog/pg_type.h"
 #include "commands/defrem.h"
 #include "commands/tablecmds.h"
@@ -77,16 +78,19 @@ static const struct
 {
 	Oid classid;
 	const char *keyword;
+	bool (*is_visible)(Oid object); /* NULL if the search path does not apply */
 } others[] = {
-	{ProcedureRelationId, "ROUTINE"},
-	{CollationRelationId, "COLLATION"},
-	{ConversionRelationId, "CONVERSION"},
+	{ProcedureRelationId, "ROUTINE", FunctionIsVisible},
+	{CollationRelationId, "COLLATION", CollationIsVisible},
+	{ConversionRelationId, "CONVERSION", ConversionIsVisible},
 	{ForeignDataWrapperRelationId, "FOREIGN DATA WRAPPER"},
 	{ForeignServerRelationId, "SERVER"},
 	{PublicationRelationId, "PUBLICATION"},
-	{StatisticExtRelationId, "STATISTICS"},
-	{TSConfigRelationId, "TEXT SEARCH CONFIGURATION"},
-	{TSDictionaryRelationId, "TEXT SEARCH DICTIONARY"},
+	{StatisticExtRelationId, "STATISTICS", StatisticsObjIsVisible},
+	{TSConfigRelationId, "TEXT SEARCH CONFIGURATION", TSConfigIsVisible},
+	{TSDictionaryRelationId, "TEXT SEARCH DICTIONARY", TSDictionaryIsVisible},
+	{TSParserRelationId, "TEXT SEARCH PARSER", TSParserIsVisible},
+	{TSTemplateRelationId, "TEXT SEARCH TEMPLATE", TSTemplateIsVisible},
 };
 
 static bool is_free_routine(const Renamed *r, const char *name)
@@ -105,31 +109,39 @@ static bool is_free_routine(const Renamed *r, const char *name)
 	return !found;
 }
 
+/* For the catalogs of types and of `others`, except those of functions and without schemas. */
+static Oid find_in_schema(Oid catalog, Oid schema, const char *name)
+{
+	Oid found;
+
+	if (catalog != CollationRelationId)
+		return GetSysCacheOid2(get_object_catcache_name(catalog), get_object_attnum_oid(catalog),
+							   CStringGetDatum(name), ObjectIdGetDatum(schema));
+	found = GetSysCacheOid3(COLLNAMEENCNSP, Anum_pg_collation_oid, CStringGetDatum(name),
+							Int32GetDatum(GetDatabaseEncoding()), ObjectIdGetDatum(schema));
+	if (OidIsValid(found))
+		return found;
+	return GetSysCacheOid3(COLLNAMEENCNSP, Anum_pg_collation_oid, CStringGetDatum(name),
+						   Int32GetDatum(-1), ObjectIdGetDatum(schema));
+}
+
 static bool is_free(const Renamed *r, const char *name)
 {
-	Datum schema = ObjectIdGetDatum(r->schema);
-
 	switch (r->object.classId)
 	{
 		case RelationRelationId:
 		case TypeRelationId:
 			return !OidIsValid(get_relname_relid(name, r->schema)) &&
-				   !SearchSysCacheExists2(TYPENAMENSP, CStringGetDatum(name), schema);
+				   !OidIsValid(find_in_schema(TypeRelationId, r->schema, name));
 		case ProcedureRelationId:
 			return is_free_routine(r, name);
-		case CollationRelationId:
-			return !SearchSysCacheExists3(COLLNAMEENCNSP, CStringGetDatum(name), Int32GetDatum(-1),
-										  schema) &&
-				   !SearchSysCacheExists3(COLLNAMEENCNSP, CStringGetDatum(name),
-										  Int32GetDatum(GetDatabaseEncoding()), schema);
 		case ForeignDataWrapperRelationId:
 		case ForeignServerRelationId:
 		case PublicationRelationId:
 			return !SearchSysCacheExists1(get_object_catcache_name(r->object.classId),
 										  CStringGetDatum(name));
 		default:
-			return !SearchSysCacheExists2(get_object_catcache_name(r->object.classId),
-										  CStringGetDatum(name), schema);
+			return !OidIsValid(find_in_schema(r->object.classId, r->schema, name));
 	}
 }
 
@@ -165,6 +177,13 @@ static void rename_object(const Renamed *r, const char *name)
 	CommandCounterIncrement();
 }
 
+static bool is_local(Oid catalog, Oid object)
+{
+	return object >= FirstNormalObjectId &&
+		   (ddl_object_scope(&(ObjectAddress){catalog, object, 0}) == DDL_NODE ||
+			(catalog == RelationRelationId && index_is_unshared(object)));
+}
+
 static void add_candidate(List **found, Oid classid, Oid objid, Oid schema, const char *name,
 						  const DdlRefused *refused, const char *text)
 {
@@ -174,14 +193,10 @@ static void add_candidate(List **found, Oid classid, Oid objid, Oid schema, cons
 
 	foreach (lc, refused->names)
 		wanted |= strcmp(lfirst(lc), name) == 0;
-	if (!wanted)
+	if (!wanted || !is_local(classid, objid) || OidIsValid(getExtensionOfObject(classid, objid)))
 		return;
 	r = palloc(sizeof(Renamed));
 	ObjectAddressSet(r->object, classid, objid);
-	if ((ddl_object_scope(&r->object) != DDL_NODE &&
-		 !(classid == RelationRelationId && index_is_unshared(objid))) ||
-		OidIsValid(getExtensionOfObject(classid, objid)))
-		return;
 	r->schema = schema;
 	r->name = pstrdup(name);
 	*found = lappend(*found, r);
@@ -363,15 +378,10 @@ void local_rename_describe_targets(DdlCommand *c)
 			describe_target(c, object->classId, object->objectId, RelationIsVisible);
 		else if (object->classId == TypeRelationId)
 			describe_target(c, object->classId, object->objectId, TypeIsVisible);
-		else if (object->classId == ProcedureRelationId)
-			describe_target(c, object->classId, object->objectId, FunctionIsVisible);
+		for (int i = 0; i < lengthof(others); i++)
+			if (others[i].classid == object->classId && others[i].is_visible != NULL)
+				describe_target(c, object->classId, object->objectId, others[i].is_visible);
 	}
-}
-
-static bool is_local(Oid catalog, Oid object)
-{
-	return object >= FirstNormalObjectId &&
-		   ddl_object_scope(&(ObjectAddress){catalog, object, 0}) == DDL_NODE;
 }
 
 /* A function hides only one that has the same argument types. */
@@ -382,10 +392,8 @@ static bool is_hidden_by(Oid other_schema, Oid catalog, Oid schema, const char *
 
 	if (catalog == RelationRelationId)
 		return is_local(catalog, get_relname_relid(name, other_schema));
-	if (catalog == TypeRelationId)
-		return is_local(catalog,
-						GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid, CStringGetDatum(name),
-										ObjectIdGetDatum(other_schema)));
+	if (catalog != ProcedureRelationId)
+		return is_local(catalog, find_in_schema(catalog, other_schema, name));
 	functions = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(name));
 	for (int i = 0; !found && i < functions->n_members; i++)
 	{
@@ -448,28 +456,4 @@ void local_rename_check_targets(const List *results, const char *text)
 		if (space != NULL)
 			check_target(atooid(result->value), space + 1, result->key, text);
 	}
-}
-
-/* get_object_address() would raise an error for a relation of another kind. */
-static bool names_local_object(ObjectType type, Node *name)
-{
-	Relation owner = NULL;
-	ObjectAddress object;
-
-	if (ddl_is_relation_kind(type))
-		return is_local(RelationRelationId,
-						RangeVarGetRelid(makeRangeVarFromNameList((List *) name), NoLock, true));
-	object = get_object_address(type, name, &owner, AccessShareLock, true);
-	if (owner != NULL)
-		relation_close(owner, NoLock);
-	return is_local(object.classId, object.objectId);
-}
-
-void local_rename_spare(DropStmt *stmt)
-{
-	ListCell *cell;
-
-	foreach (cell, stmt->objects)
-		if (names_local_object(stmt->removeType, lfirst(cell)))
-			stmt->objects = foreach_delete_current(stmt->objects, cell);
 }

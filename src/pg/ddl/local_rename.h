@@ -19,7 +19,5 @@ extern void local_rename_describe_targets(DdlCommand *c);
  * That object is then renamed while the command is repeated.
  */
 extern void local_rename_check_targets(const List *results, const char *text);
-/* Remove the names of node-local objects from a DROP IF EXISTS. They were absent at its origin. */
-extern void local_rename_spare(DropStmt *stmt);
 
 #endif

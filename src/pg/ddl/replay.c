@@ -12,6 +12,7 @@
 #include "ddl/database/database_apply.h"
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "absent_names.h"
 
 #include "extension_effects.h"
 #include "extension_replay.h"
@@ -207,8 +208,6 @@ run_command(void *arg)
 	bool		has_rows;
 	bool		keeps_rows;
 	bool		to_run;
-	Node	   *stmt = linitial_node(RawStmt, parsed)->stmt;
-	bool		may_name_absent = IsA(stmt, DropStmt) && ((DropStmt *) stmt)->missing_ok && list_length(((DropStmt *) stmt)->objects) > 1;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	queries = pg_analyze_and_rewrite_fixedparams(linitial_node(RawStmt, parsed), text, NULL, 0, NULL);
@@ -235,8 +234,6 @@ run_command(void *arg)
 	/* A branch cannot repeat a command. */
 	if (!ddl_in_branch && (refused == NULL || !refused->by_name))
 		local_rename_check_targets(((Command *) arg)->results, text);
-	if (may_name_absent)
-		local_rename_spare((DropStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, DropOwnedStmt))
 		sheltered = ddl_shelter_owned((DropOwnedStmt *) pstmt->utilityStmt);
 	if (IsA(pstmt->utilityStmt, RenameStmt) && !ddl_in_branch)
@@ -438,6 +435,7 @@ apply_command(const DdlRecord *r, const DdlRefused *refused)
 	setting_save("check_function_bodies", "off");
 	command.parsed = list_make1(ddl_record_parse(r));	/* the grammar listens to some of the settings */
 	stmt = linitial_node(RawStmt, command.parsed)->stmt;
+	absent_names_remove(stmt, r->results);
 	schema_version_will_replay(reach_of(stmt));
 	command.settings = ddl_take_settings(stmt, role);
 	PG_TRY();

@@ -26,10 +26,11 @@ typedef enum DdlResultKind
 	RESULT_SCRIPT_STEP = 11, /* empty; when the command runs in that script (extension_script.c) */
 	RESULT_NO_ADOPTION = 12, /* both empty: this IF NOT EXISTS does not end a concurrent build */
 	RESULT_ADOPTION = 13,	 /* empty; the definition of the non-unique index that it adopts */
-	RESULT_RESET = 14, /* name of a stored custom setting; "t" if RESET ALL removes it, or "f" */
-	RESULT_TARGET = 15 /* name of an object that the command names; its catalog's OID and schema */
+	RESULT_RESET = 14,	/* name of a stored custom setting; "t" if RESET ALL removes it, or "f" */
+	RESULT_TARGET = 15, /* name of an object that the command names; its catalog's OID and schema */
+	RESULT_ABSENT = 16	/* position, from 0, of a name that DROP IF EXISTS has skipped; empty */
 } DdlResultKind;
-#define RESULT_KIND_MAX RESULT_TARGET
+#define RESULT_KIND_MAX RESULT_ABSENT
 
 typedef struct DdlResult
 {
