@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Each database has its own schema lock, and commands on roles wait only for those they affect."""
+import concurrent.futures
 import time
 from pathlib import Path
 
@@ -371,6 +372,22 @@ def drop_owned_does_not_lock_a_table_whose_policy_stays(c):
         reader.execute("BEGIN; TABLE guarded")
         dropper.execute("SET lock_timeout = '5s'; DROP OWNED BY caller")
     make(c, "DROP TABLE guarded; DROP ROLE caller")
+
+
+@long_test
+def a_queue_of_schema_changes_aborts_no_writer(c):
+    """An applier tries the next table lock while it waits for the commit under the previous one."""
+    def work(number):
+        with c.connect(1 + number % 3) as session:
+            for i in range(4000):
+                session.execute("ALTER TABLE contended ALTER n SET DEFAULT 1" if i % 7 == number
+                                else "UPDATE contended SET n = n + 1 WHERE id = %d" % (i % 4))
+
+    c.execute(1, "CREATE TABLE contended (id int PRIMARY KEY, n int);"
+                 " INSERT INTO contended SELECT generate_series(0, 3), 0")
+    with concurrent.futures.ThreadPoolExecutor(7) as pool:
+        list(pool.map(work, range(7)))
+    equal(c.value(2, "SELECT sum(n) FROM contended"), str(6 * 4000))
 
 
 main()

@@ -25,6 +25,7 @@
 #include "lock_space.h"
 #include "maintenance.h"
 #include "vacuum_pacer.h"
+#include "visits.h"
 #include "walwriter.h"
 
 #include "capture/value_objects.h"
@@ -324,10 +325,16 @@ free_applier(int applier, bool prepares)
 {
 	PGPROC	   *proc = applier ? BackendPidGetProc(applier) : NULL;
 	BlockedProcsData *blocked;
+	uint32		tries_before;
+	uint32		tries_after;
 
-	if (proc == NULL || proc->waitLock == NULL)
+	if (proc == NULL || proc->waitLock == NULL || pg_backend(proc) < 0)
 		return false;
+	/* A table lock of another node's transaction must wait for its holders. The applier gives that wait up by itself. */
+	(void) visits_is_trying(proc, &tries_before);
 	blocked = GetBlockerStatusData(applier);
+	if (visits_is_trying(proc, &tries_after) || tries_after != tries_before)
+		return true;
 	for (int i = 0; i < blocked->nprocs; i++)
 	{
 		BlockedProcData *b = &blocked->procs[i];

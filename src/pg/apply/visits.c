@@ -15,7 +15,7 @@
  *
  * Invariants:
  * 1. No queue worker, and no owner whose request is not ready, waits while the table is unpinned.
- * 2. The applier waits for a lock here for PASS_BRANCHES_MS at most.
+ * 2. The applier waits for a lock here for PASS_BRANCHES_MS at most, and the guard aborts nobody for it.
  * 3. The owner's own branches share the lock with the applier (visit_branches.h).
  * 4. A visit waits only for holders, never for other waiters, so deadlock checks see all its waits.
  */
@@ -247,12 +247,36 @@ static void wait_for_lock(void *arg)
 	CHECK_FOR_INTERRUPTS(); /* the timeout may have expired as the lock was granted */
 }
 
+static void note_try(bool has_begun)
+{
+	LockSlot *slot = &lock_slots[pg_backend(MyProc)];
+
+	SpinLockAcquire(&slot->lock);
+	slot->trying_pid = has_begun ? MyProcPid : 0;
+	slot->tries_ended += !has_begun;
+	SpinLockRelease(&slot->lock);
+}
+
+bool visits_is_trying(const PGPROC *proc, uint32 *tries_ended)
+{
+	LockSlot *slot = &lock_slots[pg_backend(proc)];
+	bool is_trying;
+
+	SpinLockAcquire(&slot->lock);
+	is_trying = slot->trying_pid == proc->pid;
+	*tries_ended = slot->tries_ended;
+	SpinLockRelease(&slot->lock);
+	return is_trying;
+}
+
 static bool wait_briefly(HeldVisit *visit, int timeout_ms)
 {
 	bool got;
 
 	LockTimeout = timeout_ms;
+	note_try(true);
 	got = subtransaction_try(wait_for_lock, subtransaction_is_lock_failure, visit);
+	note_try(false);
 	LockTimeout = 0;
 	/*
 	 * The lock can be granted in spite of the error, and the rollback releases no session lock. It is
@@ -638,6 +662,7 @@ static long serve_changes(void)
 		AbortCurrentTransaction();
 		RESUME_INTERRUPTS();
 		LockTimeout = 0;
+		note_try(false);
 		unfinished = true;
 	}
 	PG_END_TRY();

@@ -6,6 +6,8 @@
 
 #include "nodedb.h"
 
+#include "storage/proc.h"
+
 /*
  * Takes and releases table locks. The applier calls it outside any transaction, before each batch
  * and before it sleeps. It raises no error. Returns the milliseconds after which it wants to be
@@ -22,6 +24,11 @@ extern bool visits_are_open(void);
 extern bool visits_are_settled(uint32 *changes);
 /* Whether a rollback of the applier's transaction would release a table lock. */
 extern bool visits_hold_locks(void);
+/*
+ * For the guard: whether the process is an applier that waits briefly for a visit's lock. It also gets
+ * a count that changes when such a wait ends.
+ */
+extern bool visits_is_trying(const PGPROC *proc, uint32 *tries_ended);
 /* Call it when the applier's transaction aborts, because that releases its session locks too. */
 extern void visits_note_abort(void);
 

@@ -114,6 +114,8 @@ typedef struct LockSlot
 	LockOwnerId pinned_owner;
 	int passing_pid; /* applier: its pid while it wants to pass the branches of `passing`; or 0 */
 	LockVisitId passing;
+	int trying_pid;		 /* applier: its pid while it waits briefly for a visit's lock; or 0 */
+	uint32 tries_ended;	 /* applier: the number of such waits that have ended */
 	int upgrading_pid;	 /* backend or applier: its pid within lock_upgrade_run(); or 0 */
 	Oid upgrading_table; /* the same process: the table whose holders it waits for, or 0 */
 
