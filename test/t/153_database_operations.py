@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 """Index builds, sharding, comparison, repair, change streams, node copies and backups cover every
 replicated database."""
+import concurrent.futures
 import os
+import re
 import shutil
 import subprocess
 
@@ -10,6 +12,7 @@ from harness import (Cluster, equal, fails, fixture, long_test, main, poll, same
 from cluster import Server, as_postgres, free_ports
 from damage import behind_its_back, wait_repaired
 from postgres import BIN
+from scenario import at_event, release
 import untidy
 
 setup(nodes=3, conf=["wal_level = logical", "nodedb.stream_positions = log",
@@ -210,6 +213,35 @@ def rebuild(c, node):
     poll("the takeover", lambda: not os.path.exists(data + "/nodedb_incoming"))
     c.wait_ready()
     poll("the cleanup", lambda: not os.path.exists(data + "/nodedb_replaced"), 120)
+
+
+@long_test
+def a_copy_succeeds_while_databases_are_dropped(c):
+    """Each pass of the receiver over the databases finds the later half of them gone."""
+    event = "database-may-be-dropped"
+    c.drop_other_database(3)
+    with c.connect(1) as session:
+        session.execute("SET nodedb.scope = server")
+        names = ["passing%d" % i for i in range(16)]
+        for name in names:
+            session.execute("CREATE DATABASE " + name)
+    c.wait_caught_up()
+    set_stop_event(c, 3, event)
+
+    def has_ended():
+        if at_event(c, 3, event):
+            if names:
+                c.execute(1, "DROP DATABASE " + names.pop())
+                c.wait_caught_up()
+            release(c, 3, event)
+        return copy.done()
+
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        copy = pool.submit(rebuild, c, 3)
+        poll("the end of the copy", has_ended, 120)
+        copy.result()
+    set_stop_event(c, 3, "")
+    assert "does not exist" not in "".join(re.findall("could not get a copy.*", c.log(3)))
 
 
 @long_test

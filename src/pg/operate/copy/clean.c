@@ -13,6 +13,7 @@
 
 #include "nodedb.h"
 #include "state/member/databases.h"
+#include "state/worker/databases_run.h"
 
 #include "access/transam.h"
 #include "miscadmin.h"
@@ -268,13 +269,19 @@ static void write_own_part(void *database)
 	copy_write_text(OWN_PART_FILE, script.data);
 }
 
-static void fetch_own_part(StringInfo script, CopiedDatabase *database)
+/* Returns false if this server has dropped the database meanwhile. */
+static bool fetch_own_part(StringInfo script, CopiedDatabase *database)
 {
 	char block[BLCKSZ];
 	size_t len;
 	FILE *file;
 
-	databases_run(database->own_oid, write_own_part, database, sizeof(*database));
+	if (!databases_run_unless_dropped(WORKER_DATABASE_TASK, database->own_oid, write_own_part,
+									  database, sizeof(*database)))
+	{
+		database->own_oid = InvalidOid;
+		return false;
+	}
 	file = AllocateFile(OWN_PART_FILE, "r");
 	while (file != NULL && (len = fread(block, 1, sizeof(block), file)) > 0)
 		appendBinaryStringInfo(script, block, (int) len);
@@ -282,6 +289,7 @@ static void fetch_own_part(StringInfo script, CopiedDatabase *database)
 		ereport(ERROR, (errcode_for_file_access(),
 						errmsg("could not read file \"%s\": %m", OWN_PART_FILE)));
 	FreeFile(file);
+	return true;
 }
 
 /* Append the commands for a database. May run the script so far, and reset it. */
@@ -296,9 +304,8 @@ static void clean_database(StringInfo script, CopiedDatabase *database)
 	appendStringInfoString(script, drop_local_large_objects);
 	appendStringInfoString(script, own_export_objects(database));
 	tablespaces_move_database(script, database);
-	if (OidIsValid(database->own_oid) && database->own_oid != MyDatabaseId)
-		fetch_own_part(script, database);
-	else
+	if (!OidIsValid(database->own_oid) || database->own_oid == MyDatabaseId ||
+		!fetch_own_part(script, database))
 		append_own_part(script, database);
 }
 

@@ -21,6 +21,7 @@
 #include "core/base/created_objects.h"
 #include "state/member/databases.h"
 #include "state/worker/background.h"
+#include "state/worker/databases_run.h"
 #include "commands/dbcommands.h"
 #include "executor/spi.h"
 #include "miscadmin.h"
@@ -277,8 +278,8 @@ static List *inspect_database(List *found, Oid database, bool compares)
 {
 	Inspection inspection = {.compares = compares};
 
-	databases_run_as(WORKER_COPY_INSPECTOR, database, run_inspection, &inspection,
-					 sizeof(inspection));
+	(void) databases_run_unless_dropped(WORKER_COPY_INSPECTOR, database, run_inspection,
+										&inspection, sizeof(inspection));
 	return inspection.found[0] != '\0' ? lappend(found, pstrdup(inspection.found)) : found;
 }
 

@@ -5,18 +5,22 @@
 
 #include "background.h"
 #include "hooks.h"
+#include "stop_event.h"
 #include "worker_session.h"
 
 #include "access/xact.h"
+#include "catalog/pg_database.h"
 #include "commands/extension.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
 #include "storage/ipc.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/backend_status.h"
+#include "utils/syscache.h"
 
 #include <signal.h>
 
@@ -112,8 +116,28 @@ static void report_result(const DatabaseCall *call, const char *detail, Oid data
 			 call->hint[0] != '\0' ? errhint("%s", call->hint) : 0));
 }
 
-static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
-						   Size size, Size detail_size, void (*started)(pid_t pid))
+/* Waits for the end of a DROP DATABASE that is in progress. */
+static bool is_dropped(Oid database)
+{
+	MemoryContext caller = CurrentMemoryContext;
+	bool begins = !IsTransactionState();
+	bool exists;
+
+	if (begins)
+		StartTransactionCommand();
+	LockSharedObject(DatabaseRelationId, database, 0, AccessShareLock);
+	exists = SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(database));
+	UnlockSharedObject(DatabaseRelationId, database, 0, AccessShareLock);
+	if (begins)
+		CommitTransactionCommand();
+	MemoryContextSwitchTo(caller);
+	return !exists;
+}
+
+/* Returns false only if `may_be_dropped`. */
+static bool call_in_worker(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
+						   Size size, Size detail_size, void (*started)(pid_t pid),
+						   bool may_be_dropped)
 {
 	const char *session = worker_own_kind() == WORKER_NONE ? worker_session_describe(true) : "";
 	Size detail_at = size + strlen(session) + 1;
@@ -123,6 +147,7 @@ static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void 
 	BackgroundWorkerHandle *worker;
 	DatabaseCall result;
 	char *detail;
+	bool is_gone;
 
 	*call = (DatabaseCall){.function = function,
 						   .session_at = size,
@@ -152,27 +177,38 @@ static void call_in_worker(WorkerKind kind, Oid database, void (*function)(void 
 	if (result.done && size > 0)
 		memcpy(arg, call->arg, size);
 	dsm_detach(segment);
-	if (!result.done || ERRCODE_TO_CATEGORY(result.sqlerrcode) == ERRCODE_WARNING)
+	is_gone = !result.done && may_be_dropped && is_dropped(database);
+	if (!is_gone && (!result.done || ERRCODE_TO_CATEGORY(result.sqlerrcode) == ERRCODE_WARNING))
 		report_result(&result, detail, database);
 	pfree(detail);
+	return !is_gone;
+}
+
+bool databases_run_unless_dropped(WorkerKind kind, Oid database, void (*function)(void *arg),
+								  void *arg, Size size)
+{
+	STOP_EVENT("database-may-be-dropped");
+	return call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES, NULL, true);
 }
 
 void databases_run_as(WorkerKind kind, Oid database, void (*function)(void *arg), void *arg,
 					  Size size)
 {
-	call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES, NULL);
+	(void) call_in_worker(kind, database, function, arg, size, MESSAGE_BYTES, NULL, false);
 }
 
 void databases_run_watched(Oid database, void (*function)(void *arg), void *arg, Size size,
 						   void (*started)(pid_t pid))
 {
-	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, MESSAGE_BYTES, started);
+	(void) call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, MESSAGE_BYTES,
+						  started, false);
 }
 
 void databases_run_with_detail(Oid database, void (*function)(void *arg), void *arg, Size size,
 							   Size detail_size)
 {
-	call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, detail_size, NULL);
+	(void) call_in_worker(WORKER_DATABASE_TASK, database, function, arg, size, detail_size, NULL,
+						  false);
 }
 
 void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size)
