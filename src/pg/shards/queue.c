@@ -456,7 +456,9 @@ bool shard_queue_supervise(void)
 	}
 	if (seen_at == 0 || state.is_connected)
 		seen_at = now;
-	if (is_registered(driver) || worker_is_running(&worker))
+	/* A step would lock shards that a starting node has yet to empty, and then wait for that node. */
+	if (is_registered(driver) || worker_is_running(&worker) ||
+		!pg_atomic_read_u32(&nodedb_shared->caught_up))
 		return false;
 	if (strncmp(driver, prefix, strlen(prefix)) == 0)
 		session_internal(delete_plan, driver);
