@@ -947,4 +947,25 @@ def node_that_was_down_makes_room_for_concurrent_builds(c):
 	same_schema(c)
 
 
+@test
+def a_build_does_not_adopt_the_index_that_takes_its_name(c):
+	def race(table, other_name, name):
+		with c.connect(2) as other, Session(c, 1) as own:
+			other.execute("BEGIN; CREATE INDEX %s ON %s (k) WHERE k < 0" % (other_name, table))
+			own.start("CREATE UNIQUE INDEX CONCURRENTLY %s ON %s (k)" % (name, table))
+			poll("the announcement", lambda: c.execute(
+				3, "SELECT FROM nodedb.index_builds WHERE starts_with(table_name, $1)", table))
+			other.execute("COMMIT")
+			return own.end()
+
+	make(c, "CREATE TABLE unnamed (k int); CREATE TABLE named (k int); CREATE TABLE split (k int)",
+		 "SELECT nodedb.create_distributed_table('split', 'k', 2)")
+	equal(race("named", "same", "same"), "42P07")
+	for table, other_name, name in ("unnamed", "", ""), ("split", "partial", "whole"):
+		equal(race(table, other_name, name), "ok")
+		for node in c:
+			fails("23505", c.execute, node, "INSERT INTO %s VALUES (1), (1)" % table)
+	same_schema(c)
+
+
 main()

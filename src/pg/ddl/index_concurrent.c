@@ -26,6 +26,7 @@
  * unnecessary, and an unwanted row drops only what the command has left behind.
  *
  * The rows identify the table by its name. If the table or its schema is renamed before 3, the session therefore discards the build and begins a new one.
+ * It does the same if another command has taken the name of an index meanwhile.
  *
  * Where something fails, or the session goes away before 3, the rows become 'unwanted': each node's builder drops the index and removes its row.
  *
@@ -190,6 +191,7 @@ typedef struct Build
 static bool row_applied = false; /* in this transaction */
 
 static bool is_valid_here(const Build *b);
+static bool has_lost_name(const Build *b);
 
 /* ---- waking the builders ---- */
 
@@ -800,7 +802,7 @@ static void look_for_duplicates(Build *b)
 			read_know(placement_group(table_here(lfirst(lc))));
 		(void) lock_table_here(lfirst(lc));
 		index = index_here(lfirst(lc)); /* it may have been dropped during the wait */
-		if (OidIsValid(index))
+		if (OidIsValid(index) && !has_lost_name(lfirst(lc)))
 			ddl_unique_look(index);
 		commit();
 		MemoryContextSwitchTo(b->context);
@@ -868,6 +870,31 @@ static void find_remote_definition(void *build)
 	(void) subtransaction_keep_if(try_definition, build);
 }
 
+static Oid find_namesake(const Build *b)
+{
+	AcceptInvalidationMessages();
+	return get_relname_relid(b->name, get_namespace_oid(b->schema, true));
+}
+
+/*
+ * A command that was still uncommitted when the build began may have taken its name. The builders
+ * then mistake that index for their own. Builders of 0.6 leave no mark that would show this.
+ */
+static bool has_lost_name(const Build *b)
+{
+	Oid namesake = find_namesake(b);
+
+	return b->settings != NULL && b->conclude == NULL && OidIsValid(namesake) &&
+		   !index_unshared_is_build(namesake);
+}
+
+/* run_build() catches this error. */
+pg_noreturn static void raise_lost_name(const Build *b)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_DUPLICATE_TABLE), errmsg("relation \"%s\" already exists", b->name)));
+}
+
 /* Make one table's index a part of the schema, and set b->definition. */
 static void adopt_part(Build *b)
 {
@@ -878,6 +905,8 @@ static void adopt_part(Build *b)
 	Oid index = index_here(b);
 	RowAccess empty = {0};
 
+	if (has_lost_name(b))
+		raise_lost_name(b);
 	if (!OidIsValid(table) || (!OidIsValid(index) && !is_remote(table)))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -897,6 +926,9 @@ static void adopt_part(Build *b)
 	index_unshared_adopted_definition = b->definition;
 	ddl_run(psprintf("CREATE %sINDEX IF NOT EXISTS %s", b->unique ? "UNIQUE " : "",
 					 b->replayed + strlen(prefix)));
+	/* The command may have waited for one that has taken the name. */
+	if (OidIsValid(index) && index_here(b) != index)
+		raise_lost_name(b);
 }
 
 /* What follows the table's name in a definition. */
@@ -1051,12 +1083,6 @@ static void list_parts(Build *b, Oid relid, IndexStmt *analyzed)
 						errhint("Run the command again.")));
 }
 
-static Oid find_namesake(const Build *b)
-{
-	AcceptInvalidationMessages();
-	return get_relname_relid(b->name, get_namespace_oid(b->schema, true));
-}
-
 /* Another session's whole build may have passed since this one looked at the names. */
 static void refuse_taken_names(const Build *b)
 {
@@ -1083,7 +1109,17 @@ static bool has_gained_replica(const Build *b)
 	return false;
 }
 
-/* Whether a rename or a replica's move explains the error. */
+static bool has_lost_any_name(const Build *b)
+{
+	ListCell *lc;
+
+	foreach (lc, b->parts)
+		if (has_lost_name(lfirst(lc)))
+			return true;
+	return has_lost_name(b);
+}
+
+/* Whether a rename, a lost name or a replica's move explains the error. */
 static bool is_worth_restarting(Build *b, const ErrorData *error)
 {
 	int category = ERRCODE_TO_CATEGORY(error->sqlerrcode);
@@ -1094,8 +1130,9 @@ static bool is_worth_restarting(Build *b, const ErrorData *error)
 		category != ERRCODE_INVALID_SCHEMA_NAME)
 		return false;
 	begin();
-	found = is_renamed(b) || (error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &&
-							  has_gained_replica(b));
+	found =
+		is_renamed(b) || has_lost_any_name(b) ||
+		(error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE && has_gained_replica(b));
 	commit();
 	return found;
 }
@@ -1374,10 +1411,15 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	calls_user_code = session_settings_creates_user_index(stmt);
 	while (!build_under_current_names(relid, analyzed, text, calls_user_code, &naming))
 	{
+		Oid holder;
+
 		EnsurePortalSnapshotExists();
 		session_before_utility();
 		LockRelationOid(relid, AccessShareLock);
 		MemoryContextSwitchTo(context);
+		holder = get_relname_relid(analyzed->idxname, get_rel_namespace(relid));
+		if (stmt->idxname == NULL && OidIsValid(holder) && !index_unshared_is_build(holder))
+			naming = NAME_OPEN;
 	}
 	MemoryContextSwitchTo(CurTransactionContext);
 }
