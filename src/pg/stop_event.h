@@ -62,6 +62,7 @@
  *   receiver  copy-discard       the tables are marked as discarded, and none is truncated yet
  *             copy-files         a copy of another server comes in: a message of it is written
  *             copy-all           every file is here
+ *             database-may-be-dropped  about to inspect one of this server's databases
  *             copy-ready         it is this server's and durable, but does not count yet
  *             copy-sealed        from now on every start takes it over
  *   backend   adoption-prepared, adoption-ledger, adoption-founded, adoption-converted, leaving-converted, leaving-forgotten, abandoned: after these steps of operate/adoption/README.md
