@@ -958,10 +958,10 @@ def a_build_does_not_adopt_the_index_that_takes_its_name(c):
 			other.execute("COMMIT")
 			return own.end()
 
-	make(c, "CREATE TABLE unnamed (k int); CREATE TABLE named (k int); CREATE TABLE split (k int)",
-		 "SELECT nodedb.create_distributed_table('split', 'k', 2)")
-	equal(race("named", "same", "same"), "42P07")
-	for table, other_name, name in ("unnamed", "", ""), ("split", "partial", "whole"):
+	make(c, "CREATE TABLE rival_a (k int); CREATE TABLE rival_b (k int); CREATE TABLE rival_c (k int)",
+		 "SELECT nodedb.create_distributed_table('rival_c', 'k', 2)")
+	equal(race("rival_b", "contested", "contested"), "42P07")
+	for table, other_name, name in ("rival_a", "", ""), ("rival_c", "rival_partial", "rival_whole"):
 		equal(race(table, other_name, name), "ok")
 		for node in c:
 			fails("23505", c.execute, node, "INSERT INTO %s VALUES (1), (1)" % table)

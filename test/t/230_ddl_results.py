@@ -1042,29 +1042,29 @@ def drop_if_exists_spares_the_local_objects_of_other_nodes(c):
     """Node 2 prepares the commands, and node 3 replays them after their commit."""
     kinds = {"TABLE": "{0}_table USING {1} AS SELECT 1", "VIEW": "{0}_view AS SELECT 1",
              "SEQUENCE": "{0}_sequence", "DOMAIN": "{0}_domain AS int", "SCHEMA": "{0}_schema",
-             "FUNCTION": "{0}_function() RETURNS int RETURN 1", "INDEX": "{0}_index ON host (a)",
-             "STATISTICS": "{0}_statistics ON a, b FROM host"}
-    make(c, "CREATE TABLE host (a int, b int); CREATE EXTENSION seg",
-         "CREATE FUNCTION single() RETURNS int RETURN 1; CREATE DOMAIN other_kind AS int",
+             "FUNCTION": "{0}_function() RETURNS int RETURN 1", "INDEX": "{0}_index ON base (a)",
+             "STATISTICS": "{0}_statistics ON a, b FROM base"}
+    make(c, "CREATE TABLE base (a int, b int); CREATE EXTENSION seg",
+         "CREATE FUNCTION lonely() RETURNS int RETURN 1; CREATE DOMAIN other_kind AS int",
          *["CREATE %s %s" % (k, kinds[k].format("common", "nodedb")) for k in kinds])
     for node in 2, 3:
-        stuck.alone(c, node, "CREATE EXTENSION isn; CREATE FUNCTION single(a int) RETURNS int"
+        stuck.alone(c, node, "CREATE EXTENSION isn; CREATE FUNCTION lonely(a int) RETURNS int"
                              " RETURN 1; CREATE TYPE own_enum AS ENUM ()",
                     *["CREATE %s %s" % (k, kinds[k].format("own", "heap")) for k in kinds])
     c.stop(3)
     for kind in kinds:
         migrate(c, "DROP {0} IF EXISTS own_{0}, common_{0}, absent".format(kind))
-    migrate(c, "DROP EXTENSION IF EXISTS isn, seg; DROP FUNCTION single",
+    migrate(c, "DROP EXTENSION IF EXISTS isn, seg; DROP FUNCTION lonely",
             "DROP DOMAIN IF EXISTS own_enum, other_kind")
     c.start(3)
     c.wait_caught_up()
     for node in 2, 3:
         equal(c.value(node, "TABLE own_table"), "1")
         equal(c.value(node, "SELECT stxname FROM pg_statistic_ext"
-                            " WHERE stxrelid = 'host'::regclass"), "own_statistics")
-        stuck.alone(c, node, "DROP EXTENSION isn; DROP FUNCTION single; DROP TYPE own_enum",
+                            " WHERE stxrelid = 'base'::regclass"), "own_statistics")
+        stuck.alone(c, node, "DROP EXTENSION isn; DROP FUNCTION lonely; DROP TYPE own_enum",
                     *["DROP {0} own_{0}".format(kind) for kind in kinds if kind != "STATISTICS"])
-    migrate(c, "DROP TABLE host")
+    migrate(c, "DROP TABLE base")
     same_schema(c)
 
 
