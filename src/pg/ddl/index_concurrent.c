@@ -137,9 +137,10 @@
 /* The state of an index's name, which lasts across the attempts of one command. */
 typedef enum Naming
 {
-	NAME_GIVEN,	   /* the command has it */
-	NAME_OPEN,	   /* each attempt chooses one */
-	NAME_ANNOUNCED /* an attempt has put it into nodedb.index_builds, and later ones keep it */
+	NAME_GIVEN,		/* the command has it */
+	NAME_OPEN,		/* each attempt chooses one */
+	NAME_ANNOUNCED, /* an attempt has put it into nodedb.index_builds, and later ones keep it */
+	NAME_LOST /* another command has taken it or that of a part, so the next attempt starts over */
 } Naming;
 
 /* What another build means for one that is about to begin. look_for_rival() uses the numbers. */
@@ -1126,12 +1127,15 @@ static bool is_worth_restarting(Build *b, const ErrorData *error)
 	bool found;
 
 	if (error->sqlerrcode != ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE &&
+		error->sqlerrcode != ERRCODE_UNIQUE_VIOLATION &&
 		category != ERRCODE_SYNTAX_ERROR_OR_ACCESS_RULE_VIOLATION &&
 		category != ERRCODE_INVALID_SCHEMA_NAME)
 		return false;
 	begin();
+	if (has_lost_any_name(b))
+		b->naming = NAME_LOST;
 	found =
-		is_renamed(b) || has_lost_any_name(b) ||
+		b->naming == NAME_LOST || is_renamed(b) ||
 		(error->sqlerrcode == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE && has_gained_replica(b));
 	commit();
 	return found;
@@ -1411,15 +1415,12 @@ void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
 	calls_user_code = session_settings_creates_user_index(stmt);
 	while (!build_under_current_names(relid, analyzed, text, calls_user_code, &naming))
 	{
-		Oid holder;
-
 		EnsurePortalSnapshotExists();
 		session_before_utility();
 		LockRelationOid(relid, AccessShareLock);
 		MemoryContextSwitchTo(context);
-		holder = get_relname_relid(analyzed->idxname, get_rel_namespace(relid));
-		if (stmt->idxname == NULL && OidIsValid(holder) && !index_unshared_is_build(holder))
-			naming = NAME_OPEN;
+		if (naming == NAME_LOST)
+			naming = stmt->idxname != NULL ? NAME_GIVEN : NAME_OPEN;
 	}
 	MemoryContextSwitchTo(CurTransactionContext);
 }
