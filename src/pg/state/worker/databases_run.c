@@ -8,6 +8,7 @@
 #include "stop_event.h"
 #include "worker_session.h"
 
+#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
 #include "commands/extension.h"
@@ -116,17 +117,20 @@ static void report_result(const DatabaseCall *call, const char *detail, Oid data
 			 call->hint[0] != '\0' ? errhint("%s", call->hint) : 0));
 }
 
-/* Waits for the end of a DROP DATABASE that is in progress. */
+/* Waits for a DROP DATABASE in progress. A replicated one at first only hides the database. */
 static bool is_dropped(Oid database)
 {
 	MemoryContext caller = CurrentMemoryContext;
 	bool begins = !IsTransactionState();
+	HeapTuple row;
 	bool exists;
 
 	if (begins)
 		StartTransactionCommand();
 	LockSharedObject(DatabaseRelationId, database, 0, AccessShareLock);
-	exists = SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(database));
+	row = SearchSysCacheCopy1(DATABASEOID, ObjectIdGetDatum(database));
+	exists = row != NULL && (((Form_pg_database) GETSTRUCT(row))->datallowconn ||
+							 databases_is_replicated(database));
 	UnlockSharedObject(DatabaseRelationId, database, 0, AccessShareLock);
 	if (begins)
 		CommitTransactionCommand();
