@@ -17,7 +17,7 @@ from cluster import CONF, NODEDB_CONF, Server, as_postgres, free_ports
 from postgres import BIN
 import manual
 import replicas
-from scenario import SECONDS, local, make
+from scenario import SECONDS, Session, local, make, release, stopped
 
 long_program()
 
@@ -298,6 +298,72 @@ def a_restore_point_that_a_node_misses_is_reported(c):
         poll("the check", lambda: "3" in [row[0] for row in c.execute(1, lacking)], SECONDS)
     finally:
         c.resume(3)
+
+
+def hold_mover(new, node, event):
+    """Unlike stop_applier(), this works on a node that is starting."""
+    for sql in "ALTER SYSTEM SET nodedb.stop_at = '%s'" % event, "SELECT pg_reload_conf()":
+        new.execute(node, sql, consistency="local")
+    poll("the setting", lambda: local(new, node, "SHOW nodedb.stop_at") == event)
+
+
+@test
+def a_resharding_resumes_only_after_the_restored_node_has_caught_up(c):
+    """Node 2 drives the plan, and must empty groups 2 and 3 when it joins the new cluster."""
+    own_folder(FOLDER)
+    replicas.set_factor(c, 2)
+    for group, in c.execute(1, "SELECT DISTINCT group_id FROM nodedb.replicas WHERE group_id > 1"):
+        replicas.place(c, int(group), [2, 3] if group == "4" else [1, 2])
+    for table in "left_half", "right_half":
+        make(c, "CREATE TABLE %s (k int PRIMARY KEY)" % table,
+             "INSERT INTO %s SELECT generate_series(1, 600)" % table,
+             "SELECT nodedb.create_distributed_table('%s', 'k', 3)" % table)
+    for node in 1, 2:
+        shutil.rmtree(places_of(node)["/backup/monday"], ignore_errors=True)
+        back_up(c, node)
+    with Session(c, 2, "SET nodedb.shard_online_size = 0;"
+                       " SET nodedb.stop_at = 'shards-step'") as session:
+        session.start("SELECT nodedb.change_shard_count('left_half', 6)")
+        stopped(c, 2, "shards-step", session.pid)
+        c.execute(1, "SELECT nodedb.restore_point('resharding')")
+        c.execute(2, "SELECT pg_cancel_backend($1)", session.pid)
+        equal(session.end(), "57014")
+    for node in 1, 2:
+        finish_archive(c, node)
+    new = Cluster(nodes=0, conf=SERVER_CONF)
+    try:
+        for node in 1, 2:
+            restore(c, new, node, "resharding")
+        adopt(new)
+        hold_mover(new, 2, "move-phase")
+        join(new, 2)
+        stopped(new, 2, "move-phase")
+        # Nothing marks the decision not to resume, so wait for several rounds of the lease worker.
+        rounds = set()
+
+        def has_had_its_chance():
+            rounds.add(local(new, 2, "SELECT max(state_change) FROM pg_stat_activity"
+                                     " WHERE backend_type = 'nodedb leases'"))
+            return len(rounds) > 3
+
+        poll("the lease worker", has_had_its_chance, SECONDS)
+        equal(local(new, 2, "SELECT count(*) FROM nodedb.shard_builds"
+                            " WHERE session LIKE '%resumed%'"), "0", "rows of a resumed plan")
+        hold_mover(new, 2, "")
+
+        def is_ready():
+            release(new, 2, "move-phase")
+            return new.value(2, "SELECT 1")
+
+        poll("the start of node 2", is_ready, SECONDS)
+        poll("the plan's end", lambda: not new.execute(1, "TABLE nodedb.shard_builds"), SECONDS)
+        for node in new:
+            for table in "left_half", "right_half":
+                equal(new.execute(node, "SELECT count(*), sum(k), (SELECT count(*) FROM pg_inherits"
+                                  " WHERE inhparent = '{0}'::regclass) FROM {0}".format(table)),
+                      [("600", "180300", "6")])
+    finally:
+        new.down()
 
 
 try:

@@ -68,6 +68,7 @@ typedef struct ShardsShared
 
 	/* session */
 	NameData	driver;			/* of the queue (queue.c); empty: none */
+	bool		has_had_driver; /* since the server started; read without the lock */
 	int			want_pid;		/* 0: none */
 	uint32		want_number;
 	ShardsJob	want;

@@ -25,6 +25,7 @@
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "state/replica/regroup.h"
+#include "state/replica/restored_part.h"
 #include "state/worker/background.h"
 #include "state/worker/database_workers.h"
 #include "state/worker/databases_run.h"
@@ -104,6 +105,7 @@ static bool register_driver(const char *name)
 	{
 		namestrcpy(&own_driver, name);
 		shared->driver = own_driver;
+		shared->has_had_driver = true;
 	}
 	SpinLockRelease(&shared->lock);
 	return is_free;
@@ -436,6 +438,27 @@ bool shard_queue_run(const ShardPlan *plan)
 
 /* ---- after a failure of the driver ---- */
 
+static void look_for_starting_node(void *found)
+{
+	*(bool *) found =
+		internal_read("SELECT FROM nodedb.health WHERE state = 'starting'", NULL, 1) > 0;
+}
+
+/*
+ * A step would lock shards that a starting node has yet to empty, and then wait for that node. While
+ * a restore lacks a group, the plan would use up its resumptions.
+ */
+static bool may_resume(void)
+{
+	bool is_starting;
+
+	for (NdGroupId group = 1; group < pg_atomic_read_u32(&nodedb_shared->n_groups); group++)
+		if (restored_part_is_awaited(group))
+			return false;
+	session_internal(look_for_starting_node, &is_starting);
+	return !is_starting && pg_atomic_read_u32(&nodedb_shared->caught_up) != 0;
+}
+
 bool shard_queue_supervise(void)
 {
 	static BackgroundWorkerHandle *worker = NULL;
@@ -456,15 +479,14 @@ bool shard_queue_supervise(void)
 	}
 	if (seen_at == 0 || state.is_connected)
 		seen_at = now;
-	/* A step would lock shards that a starting node has yet to empty, and then wait for that node. */
-	if (is_registered(driver) || worker_is_running(&worker) ||
-		!pg_atomic_read_u32(&nodedb_shared->caught_up))
+	if (is_registered(driver) || worker_is_running(&worker))
 		return false;
-	if (strncmp(driver, prefix, strlen(prefix)) == 0)
+	/* A cluster that is formed from backups uses the old one's node IDs and incarnations again. */
+	if (shards_shared->has_had_driver && strncmp(driver, prefix, strlen(prefix)) == 0)
 		session_internal(delete_plan, driver);
 	else if ((strtoul(driver, NULL, 10) == nodedb_shared->self ||
 			  TimestampDifferenceExceeds(seen_at, now, SHARDS_OWNER_GONE_MS)) &&
-			 TimestampDifferenceExceeds(started_at, now, RESUME_EVERY_MS))
+			 TimestampDifferenceExceeds(started_at, now, RESUME_EVERY_MS) && may_resume())
 	{
 		started_at = now;
 		(void) worker_start_with(WORKER_SHARD_BUILDER, databases_current_id(), driver, NAMEDATALEN,
