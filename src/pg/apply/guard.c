@@ -330,7 +330,10 @@ free_applier(int applier, bool prepares)
 
 	if (proc == NULL || proc->waitLock == NULL || pg_backend(proc) < 0)
 		return false;
-	/* A table lock of another node's transaction must wait for its holders. The applier gives that wait up by itself. */
+	/*
+	 * Abort nobody if the applier only tries to lock a table for another node (visits.c): that wait times out by itself. The count shows
+	 * a wait that ended while the locks were read.
+	 */
 	(void) visits_is_trying(proc, &tries_before);
 	blocked = GetBlockerStatusData(applier);
 	if (visits_is_trying(proc, &tries_after) || tries_after != tries_before)

@@ -879,7 +879,8 @@ static Oid find_namesake(const Build *b)
 
 /*
  * A command that was still uncommitted when the build began may have taken its name. The builders
- * then mistake that index for their own. Builders of 0.6 leave no mark that would show this.
+ * then mistake that index for their own. Builders of 0.6 do not mark their indexes, so this needs
+ * all members to run 0.7, which is when b->settings is set.
  */
 static bool has_lost_name(const Build *b)
 {

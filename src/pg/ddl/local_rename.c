@@ -109,7 +109,7 @@ static bool is_free_routine(const Renamed *r, const char *name)
 	return !found;
 }
 
-/* For the catalogs of types and of `others`, except those of functions and without schemas. */
+/* Finds an object that its schema and name identify, such as a type. Not for relations. */
 static Oid find_in_schema(Oid catalog, Oid schema, const char *name)
 {
 	Oid found;

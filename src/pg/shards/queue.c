@@ -446,7 +446,7 @@ static void look_for_starting_node(void *found)
 
 /*
  * A step would lock shards that a starting node has yet to empty, and then wait for that node. While
- * a restore lacks a group, the plan would use up its resumptions.
+ * a restore lacks a group, every step would fail and count toward RESUMPTIONS_MAX.
  */
 static bool may_resume(void)
 {
