@@ -51,6 +51,61 @@ def reindex_does_not_hold_one_shard_while_it_waits_for_another(c):
     fails("25001", c.execute, 1, "BEGIN; REINDEX TABLE indexed")
 
 
+def built_index(c, command):
+    """A session whose concurrent build only has its last step left."""
+    session = Session(c, 1, "SET nodedb.stop_at = 'index-built'")
+    stopped(c, 1, "index-built", session.start(command).pid)
+    return session
+
+
+@long_test
+def a_concurrent_build_and_reindex_do_not_deadlock(c):
+    create(c, "rebuilt")
+    make(c, "CREATE TABLE whole (id int PRIMARY KEY, n int)")
+    for table, command in (("rebuilt", "INDEX CONCURRENTLY ON rebuilt (n)"),
+                           ("rebuilt", "UNIQUE INDEX CONCURRENTLY ON rebuilt (n)"),
+                           ("whole", "INDEX CONCURRENTLY ON whole (n)")):
+        with built_index(c, "CREATE " + command) as build, Session(c, 1) as reader, \
+                Session(c, 1, "SET deadlock_timeout = '100ms'") as reindex:
+            reader.execute("BEGIN; LOCK %s IN ROW EXCLUSIVE MODE" % table)
+            await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY %s_pkey" % table))
+            release(c, 1, "index-built")
+            await_wait(c, build)
+            reader.execute("COMMIT")
+            equal((reindex.end(), build.end()), ("ok", "ok"), command)
+
+
+@long_test
+def writers_continue_while_a_concurrent_build_waits_for_maintenance_of_a_shard(c):
+    keys = create(c, "vacuumed")
+    for node, kind in ((1, "INDEX"), (2, "UNIQUE INDEX")):
+        with built_index(c, "CREATE %s CONCURRENTLY ON vacuumed (n)" % kind) as build, \
+                Session(c, node) as maintenance, Session(c, 3) as alter:
+            maintenance.execute("BEGIN; LOCK vacuumed_%d IN SHARE UPDATE EXCLUSIVE MODE"
+                                % (SHARDS - 1))
+            release(c, 1, "index-built")
+            await_wait(c, build)
+            for key in keys:
+                c.execute(3, "SET lock_timeout = '5s'; UPDATE vacuumed SET n = id WHERE id = %d"
+                          % key)
+            await_wait(c, alter.start("ALTER TABLE vacuumed ADD COLUMN c%d int" % node))
+            maintenance.execute("COMMIT")
+            equal((build.end(), alter.end()), ("ok", "ok"), kind)
+
+
+@long_test
+def clients_continue_while_a_concurrent_drop_waits_for_maintenance_of_a_shard(c):
+    keys = create(c, "trimmed")
+    make(c, "CREATE INDEX trimmed_n ON trimmed (n)")
+    with Session(c, 1) as drop, Session(c, 2) as maintenance:
+        maintenance.execute("BEGIN; LOCK trimmed_%d IN SHARE UPDATE EXCLUSIVE MODE" % (SHARDS - 1))
+        await_wait(c, drop.start("DROP INDEX CONCURRENTLY trimmed_n"))
+        for key in keys:
+            c.execute(3, "SET lock_timeout = '5s'; UPDATE trimmed SET n = id WHERE id = %d" % key)
+        maintenance.execute("COMMIT")
+        equal(drop.end(), "ok")
+
+
 @long_test
 def reindex_needs_privileges_only_on_the_named_table(c):
     make(c, "CREATE ROLE keeper; CREATE TABLE mixed (id int PRIMARY KEY) PARTITION BY LIST (id);"

@@ -103,9 +103,9 @@ void global_index_create_pending(PendingKey *key, const char *name)
 /* Returns false if the index has been dropped. */
 static bool lock_table(const PendingKey *key, LOCKMODE mode)
 {
-	PushActiveSnapshot(GetTransactionSnapshot());
 	if (get_rel_name(key->index) != NULL)
 		sharded_lock_politely(key->table, mode);
+	PushActiveSnapshot(GetTransactionSnapshot()); /* REINDEX CONCURRENTLY would wait for it */
 	return get_rel_name(key->index) != NULL;
 }
 

@@ -958,18 +958,37 @@ static void refuse_if_renamed(const Build *b)
 						errmsg("table \"%s\" was changed concurrently", b->table)));
 }
 
+static bool await_maintenance_and_release(void *table)
+{
+	session_before_utility();
+	table_locks_exclude_maintenance(list_make1_oid(*(Oid *) table));
+	return false;
+}
+
+/* Waits without a snapshot, which a REINDEX CONCURRENTLY of the table would wait for in turn. */
+static void prepare_table_for_adoption(const Build *b)
+{
+	Oid table = table_here(b);
+
+	if (!OidIsValid(table))
+		return;
+	PopActiveSnapshot();
+	if (b->sharded || is_remote(table))
+		sharded_lock_politely(table, ShareLock);
+	else
+		(void) subtransaction_keep_if(await_maintenance_and_release, &table);
+	PushActiveSnapshot(GetTransactionSnapshot());
+}
+
 /* Now it is a part of the schema. */
 static void adopt(Build *b)
 {
-	Oid table;
 	int level;
 	ListCell *lc;
 
 	begin();
 	refuse_if_renamed(b);
-	table = table_here(b);
-	if (OidIsValid(table) && (b->sharded || is_remote(table)))
-		sharded_lock_politely(table, ShareLock);
+	prepare_table_for_adoption(b);
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
 	level = NewGUCNestLevel();

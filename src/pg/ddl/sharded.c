@@ -88,6 +88,7 @@ void sharded_lock_politely(Oid relid, LOCKMODE mode)
 	ListCell *cell;
 
 	session_before_utility();
+	table_locks_exclude_maintenance(lcons_oid(relid, sharded_shards(relid)));
 	foreach (cell, lcons_oid(relid, sharded_shards(relid)))
 		(void) table_locks_acquire(lfirst_oid(cell), mode, TABLE_LOCK_POLITE);
 }

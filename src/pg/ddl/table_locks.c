@@ -315,6 +315,8 @@ static void lock_in_order(void *arg)
 
 	if (ddl_is_extension(c->stmt))
 		relids = tables_of_update(c);
+	if (wait_of(c) == TABLE_LOCK_POLITE && list_length(relids) > 1)
+		table_locks_exclude_maintenance(relids);
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);

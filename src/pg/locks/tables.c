@@ -331,3 +331,13 @@ bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait w
 {
 	return acquire_in_modes(relid, ExclusiveLock, local_mode, wait);
 }
+
+void table_locks_exclude_maintenance(const List *relids)
+{
+	const ListCell *cell;
+
+	foreach (cell, cluster_runs_0_7() ? relids : NIL)
+		if (table_locks_local_mode(lfirst_oid(cell)) < ShareUpdateExclusiveLock)
+			(void) table_locks_acquire(lfirst_oid(cell), ShareUpdateExclusiveLock,
+									   TABLE_LOCK_QUEUE);
+}

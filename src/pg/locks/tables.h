@@ -32,6 +32,11 @@ extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
  * nodedb.large_objects.
  */
 extern bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait);
+/*
+ * Precedes polite locks on several tables. It waits for their VACUUM or REINDEX CONCURRENTLY in a
+ * mode that lets clients continue, so that the first table is not blocked while another is awaited.
+ */
+extern void table_locks_exclude_maintenance(const List *relids);
 /* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
 extern LOCKMODE table_locks_local_mode(Oid relid);
 
