@@ -20,6 +20,7 @@
 #include "state/member/damage.h"
 #include "state/member/databases.h"
 #include "state/worker/background.h"
+#include "state/worker/databases_run.h"
 #include "state/worker/workers.h"
 #include "stop_event.h"
 #include "store/vfs.h"
@@ -131,7 +132,8 @@ static void run_in_each_database(void (*function)(void *arg), void *arg, Size si
 	background_commit();
 	MemoryContextSwitchTo(caller);
 	foreach (cell, databases)
-		databases_run_as(WORKER_COPY_INSPECTOR, lfirst_oid(cell), function, arg, size);
+		(void) databases_run_unless_dropped(WORKER_COPY_INSPECTOR, lfirst_oid(cell), function, arg,
+											size);
 }
 
 /* ---- measuring ---- */

@@ -88,7 +88,7 @@ extern bool databases_are_supported(void);
 extern void databases_run(Oid database, void (*function)(void *arg), void *arg, Size size);
 /* Inside such a function of a session: run the user's own command, with its current role. */
 extern void databases_call_as_caller(void (*run)(void *arg), void *arg);
-/* Like databases_run() for each replicated database in turn, including the current one. */
+/* Like databases_run() in each replicated database, this one too. Skips one that is dropped meanwhile. */
 extern void databases_run_in_each(void (*function)(void *arg), void *arg, Size size);
 
 /* Terminate nodedb's workers in a database other than the home database, and wait for their end. */

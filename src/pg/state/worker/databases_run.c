@@ -226,7 +226,8 @@ void databases_run_in_each(void (*function)(void *arg), void *arg, Size size)
 	ListCell *cell;
 
 	foreach (cell, databases)
-		databases_run(lfirst_oid(cell), function, arg, size);
+		(void) databases_run_unless_dropped(WORKER_DATABASE_TASK, lfirst_oid(cell), function, arg,
+											size);
 	list_free(databases);
 }
 
