@@ -1038,6 +1038,23 @@ def a_local_object_does_not_take_the_place_of_a_commands_target(c):
 
 
 @test
+def a_local_overload_does_not_stop_a_node_that_was_down(c):
+    make(c, "CREATE FUNCTION halve(bigint) RETURNS int RETURN 1",
+         "CREATE OPERATOR +/ (RIGHTARG = bigint, FUNCTION = halve)")
+    stuck.alone(c, 3, "CREATE FUNCTION halve(int) RETURNS int RETURN 0",
+                "CREATE OPERATOR +/ (RIGHTARG = int, FUNCTION = halve)")
+    c.stop(3)
+    migrate(c, "CREATE MATERIALIZED VIEW halved AS SELECT halve('4')",
+            "CREATE VIEW by_operator AS SELECT +/ '4' AS n")
+    c.start(3)
+    everywhere(c, "SELECT halve + n FROM halved, by_operator", "2")
+    c.execute(3, "REFRESH MATERIALIZED VIEW halved")
+    equal(c.execute(3, "SELECT *, halve(4), +/ 4 FROM halved"), [("1", "0", "0")])
+    stuck.alone(c, 3, "DROP FUNCTION halve(int) CASCADE")
+    same_schema(c)
+
+
+@test
 def drop_if_exists_spares_the_local_objects_of_other_nodes(c):
     """Node 2 prepares the commands, and node 3 replays them after their commit."""
     kinds = {"TABLE": "{0}_table USING {1} AS SELECT 1", "VIEW": "{0}_view AS SELECT 1",

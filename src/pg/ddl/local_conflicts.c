@@ -391,6 +391,7 @@ static void remember_failure(const DdlLocalConflicts *t, const DdlRecord *r, int
 	refused->times++;
 	may_yield |= refused->times <= ATTEMPTS_TO_RESOLVE;
 	refused->by_name |= is_name_conflict(code);
+	refused->by_overload |= code == ERRCODE_AMBIGUOUS_FUNCTION;
 	for (int i = 0; r->kind == DDL_RECORD_NAMES && i < r->n_pairs; i++)
 		refused->names = lappend(refused->names, pstrdup(r->values[i]));
 	if (OidIsValid(refused_by.classId))

@@ -4,11 +4,12 @@
  * Such an object becomes NAME_local. Only the command's text shows which names it needs. So every
  * local object that the text mentions is renamed before the command runs, and gets its name back
  * afterward if the name is still free. The same happens if a local object comes before the
- * command's target in the search path.
+ * command's target in the search path, or makes a name ambiguous.
  *
  * Invariants:
  * 1. Nothing is renamed until the command has failed twice (local_conflicts.c).
  * 2. All renaming happens in the command's transaction.
+ * 3. An operator is renamed only as an overload, and always gets its name back.
  */
 #include "local_rename.h"
 
@@ -18,16 +19,19 @@
 #include "util/rights.h"
 #include "util/sql_tokens.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/index.h"
+#include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_conversion.h"
 #include "catalog/pg_foreign_data_wrapper.h"
 #include "catalog/pg_foreign_server.h"
+#include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_statistic_ext.h"
@@ -109,6 +113,16 @@ static bool is_free_routine(const Renamed *r, const char *name)
 	return !found;
 }
 
+static bool is_free_operator(const Renamed *r, const char *name)
+{
+	HeapTuple row = SearchSysCacheCopy1(OPEROID, ObjectIdGetDatum(r->object.objectId));
+	Form_pg_operator form = (Form_pg_operator) GETSTRUCT(row);
+
+	return !SearchSysCacheExists4(OPERNAMENSP, CStringGetDatum(name),
+								  ObjectIdGetDatum(form->oprleft), ObjectIdGetDatum(form->oprright),
+								  ObjectIdGetDatum(r->schema));
+}
+
 /* Finds an object that its schema and name identify, such as a type. Not for relations. */
 static Oid find_in_schema(Oid catalog, Oid schema, const char *name)
 {
@@ -135,6 +149,8 @@ static bool is_free(const Renamed *r, const char *name)
 				   !OidIsValid(find_in_schema(TypeRelationId, r->schema, name));
 		case ProcedureRelationId:
 			return is_free_routine(r, name);
+		case OperatorRelationId:
+			return is_free_operator(r, name);
 		case ForeignDataWrapperRelationId:
 		case ForeignServerRelationId:
 		case PublicationRelationId:
@@ -157,12 +173,25 @@ static void rename_other(const ObjectAddress *object, const char *keyword, const
 	rights_back(&before);
 }
 
+/* SQL has no command for this. */
+static void rename_operator(Oid operator, const char * name)
+{
+	Relation catalog = table_open(OperatorRelationId, RowExclusiveLock);
+	HeapTuple row = SearchSysCacheCopy1(OPEROID, ObjectIdGetDatum(operator));
+
+	namestrcpy(&((Form_pg_operator) GETSTRUCT(row))->oprname, name);
+	CatalogTupleUpdate(catalog, &row->t_self, row);
+	table_close(catalog, RowExclusiveLock);
+}
+
 static void rename_object(const Renamed *r, const char *name)
 {
 	const ObjectAddress *object = &r->object;
 
 	if (object->classId == TypeRelationId)
 		RenameTypeInternal(object->objectId, name, r->schema);
+	else if (object->classId == OperatorRelationId)
+		rename_operator(object->objectId, name);
 	else if (object->classId == RelationRelationId)
 	{
 		char relkind = get_rel_relkind(object->objectId);
@@ -268,6 +297,8 @@ static List *objects_with_names_in(const char *text, const DdlRefused *refused)
 
 	for (int i = 0; i < lengthof(others); i++)
 		add_others(&found, others[i].classid, refused, text);
+	if (refused->by_overload)
+		add_others(&found, OperatorRelationId, refused, text);
 	return found;
 }
 
@@ -318,6 +349,9 @@ void ddl_local_rename_back(List *renamed)
 			continue;
 		if (is_free(r, r->name))
 			rename_object(r, r->name);
+		else if (r->object.classId == OperatorRelationId)
+			ereport(ERROR, (errcode(ERRCODE_DUPLICATE_FUNCTION),
+							errmsg("node-local operator %s already exists", r->name)));
 		else
 			report_renamed(r);
 	}

@@ -54,6 +54,7 @@
 #include "commands/defrem.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
+#include "parser/analyze.h"
 #include "parser/parse_node.h"
 #include "parser/parse_type.h"
 #include "tcop/dest.h"
@@ -208,8 +209,11 @@ run_command(void *arg)
 	bool		has_rows;
 	bool		keeps_rows;
 	bool		to_run;
+	bool		analysis_resolves_names = analyze_requires_snapshot(linitial_node(RawStmt, parsed));
 
 	PushActiveSnapshot(GetTransactionSnapshot());
+	if (refused != NULL && analysis_resolves_names)
+		renamed = ddl_local_rename(linitial_node(RawStmt, parsed)->stmt, text, refused);
 	queries = pg_analyze_and_rewrite_fixedparams(linitial_node(RawStmt, parsed), text, NULL, 0, NULL);
 	PopActiveSnapshot();
 	if (list_length(queries) != 1 || linitial_node(Query, queries)->commandType != CMD_UTILITY)
@@ -228,7 +232,8 @@ run_command(void *arg)
 		ddl_local_resolve(refused);
 		if (refused->by_name)
 			ddl_roles_make_room(pstmt->utilityStmt);
-		renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
+		if (!analysis_resolves_names)
+			renamed = ddl_local_rename(pstmt->utilityStmt, text, refused);
 		calls_before = function_calls_prepared;	/* those were nodedb's own queries */
 	}
 	/* A branch cannot repeat a command. */
