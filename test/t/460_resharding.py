@@ -12,7 +12,8 @@ import replicas
 from cluster import BIN, poll
 from lock_sessions import Load, Sessions
 from postgres import MAJOR
-from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
+from scenario import (SECONDS, Session, local, make, release, same_schema, stop_applier, stopped,
+                      wait_until_blocked)
 import untidy
 
 setup(nodes=3, factor=2, init_options="data_groups => 4",
@@ -367,6 +368,27 @@ def concurrent_index_builds_ignore_the_default_isolation_level(c):
 @test
 def a_reader_that_waits_for_the_caller_does_not_postpone_the_switch_for_ever(c):
     equal(outcomes_of_a_cycle(c, "SELECT pg_advisory_xact_lock(7)"), ["40P01", "ok", "ok"])
+
+
+@test
+def a_call_that_waits_for_another_plan_takes_part_in_deadlock_detection(c):
+    make(c, "CREATE TABLE second AS SELECT 1 AS k")
+    count = next_count(c)
+    for call in "create_distributed_table('second', 'k', 2)", "split_group(2)":
+        with Session(c, 2, "BEGIN; TABLE balance; SELECT pg_sleep(0.5)") as reader, \
+                Session(c, 1) as first, Session(c, 3, "SELECT pg_advisory_lock(7)") as second:
+            first.start("SELECT nodedb.change_shard_count('account', %d)" % count)
+            poll("the plan", lambda: c.execute(3, "TABLE nodedb.shard_builds"), SECONDS)
+            second.start("SELECT nodedb." + call)
+            wait_until_blocked(c, second, first)
+            reader.start("SELECT pg_advisory_xact_lock(7); COMMIT")
+            outcome = second.end(2 * SECONDS)
+            second.execute("SELECT pg_advisory_unlock_all()")
+            equal(reader.end(), "ok")
+            assert "40P01" in (outcome, first.end(2 * SECONDS)), call
+        await_end(c)
+        count = next_count(c)
+    check_rows(c)
 
 
 @long_test

@@ -154,8 +154,7 @@ static SplitPlan plan_and_lock(NdGroupId group)
 	for (;;)
 	{
 		/* The shards of a colocated set do not match while it is being resharded. */
-		while (!shard_queue_is_empty())
-			background_sleep(RETRY_MS);
+		shard_queue_await();
 		attempt.plan = split_plan_make(group);
 		replica_moves_await(0);
 		if (attempt.timeouts.began == 0)

@@ -48,6 +48,7 @@
 #define FIRST_STEP_ROW (-2)
 #define POLL_MS 100
 #define STEP_ATTEMPTS_MAX 5
+#define NOTICE_MS 3000 /* how long a call waits for another plan before it says so */
 #define RESUME_EVERY_MS 5000
 #define RESUMPTIONS_MAX 20 /* the work itself may be what crashes the server */
 
@@ -178,6 +179,42 @@ bool shard_queue_is_empty(void)
 
 	session_internal(read_state, &state);
 	return NameStr(state.driver)[0] == '\0';
+}
+
+/* A driver's name has its node first and its process ID third. */
+static void show_wait_for(const char *driver)
+{
+	NdNodeId node = (NdNodeId) strtoul(driver, NULL, 10);
+	uint32 pid = (uint32) strtoul(strchr(strchr(driver, '.') + 1, '.') + 1, NULL, 10);
+
+	if (node == nodedb_shared->self && pid == (uint32) MyProcPid)
+		return;
+	lock_waiting_through(node, pid);
+	(void) lock_waiting_check();
+}
+
+void shard_queue_await(void)
+{
+	TimestampTz began = GetCurrentTimestamp();
+	bool is_reported = false;
+	QueueState state;
+
+	for (session_internal(read_state, &state); NameStr(state.driver)[0] != '\0';
+		 session_internal(read_state, &state))
+	{
+		if (!is_reported && TimestampDifferenceExceeds(began, GetCurrentTimestamp(), NOTICE_MS))
+		{
+			ereport(NOTICE, (errmsg("waiting for an earlier call to finish sharding its tables"),
+							 errdetail("An interrupted call resumes when no node is starting."),
+							 errhint("See nodedb.shard_builds and nodedb.health.")));
+			is_reported = true;
+		}
+		show_wait_for(NameStr(state.driver));
+		background_sleep(POLL_MS);
+		session_check_doomed();
+		check_applying();
+	}
+	lock_waiting_end();
 }
 
 static void delete_plan(void *driver)
@@ -427,12 +464,8 @@ bool shard_queue_run(const ShardPlan *plan)
 		shard_queue_release();
 	if (is_stored)
 		return true;
-	do
-	{
-		background_sleep(POLL_MS);
-		session_check_doomed();
-		check_applying();
-	} while (!shard_queue_is_empty());
+	background_sleep(POLL_MS); /* the other call may not have stored its plan yet */
+	shard_queue_await();
 	return false;
 }
 

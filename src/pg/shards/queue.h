@@ -29,6 +29,8 @@ extern bool shard_queue_run(const ShardPlan *plan);
 /* At the end of a transaction. */
 extern void shard_queue_release(void);
 extern bool shard_queue_is_empty(void);
+/* Wait until it is. The deadlock detector and lock_timeout see this as a wait for the driver. */
+extern void shard_queue_await(void);
 
 /* For the lease worker: remove or resume a plan that has lost its driver. True if there is none. */
 extern bool shard_queue_supervise(void);
