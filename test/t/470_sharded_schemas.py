@@ -460,6 +460,26 @@ def one_command_can_add_a_column_and_require_it(c):
 
 
 @test
+def the_distribution_column_can_be_given_its_own_type(c):
+    """Migration tools repeat the type whenever they change another property of a column."""
+    with schema(c, "retyped", SHOP + "; CREATE TABLE tag (t varchar(9), n int);"
+                " INSERT INTO tag VALUES ('a', 1), ('b', 2), ('c', 3)") as p:
+        p.shard("firm", "item", "tag")
+        p.run("ALTER TABLE item ALTER t TYPE integer USING (t::integer)",
+              "ALTER TABLE firm ALTER t TYPE int4, ALTER t SET DEFAULT 5",
+              "ALTER TABLE tag ALTER t TYPE varchar(9) USING t, ALTER n TYPE text USING t || n",
+              "TABLE tag", "TABLE item", *LISTINGS)
+        p.fail("23503", "INSERT INTO item VALUES (7, 1, 1)")
+        for change in ("varchar(8)", 'varchar(9) COLLATE "C"', "varchar(9) USING upper(t)",
+                       "varchar(9) USING t::char(1)", "varchar(9) USING n"):
+            error = fails("42P16", p.sharded.execute, "ALTER TABLE tag ALTER t TYPE " + change)
+            assert "undistribute_table" in error.hint, change
+        error = fails("42P16", p.sharded.execute, "ALTER TABLE tag DROP t")
+        assert "undistribute_table" in error.hint
+    same_schema(c)
+
+
+@test
 def a_definition_can_qualify_its_columns(c):
     with schema(c, "qualified", "CREATE TABLE item (t int PRIMARY KEY, n int);"
                 " INSERT INTO item SELECT g, g FROM generate_series(1, 9) g") as p:

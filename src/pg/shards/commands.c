@@ -15,6 +15,7 @@
 #include "shard_tree.h"
 #include "shards.h"
 #include "util/catalog_scan.h"
+#include "util/hash_partitions.h"
 #include "util/process_mode.h"
 
 #include "access/reloptions.h"
@@ -229,6 +230,60 @@ static bool is_superseded(const AlterTableStmt *stmt, int position)
 	return false;
 }
 
+static bool is_type_of(const TypeName *name, const FormData_pg_attribute *column)
+{
+	Oid type;
+	int32 modifier;
+
+	typenameTypeIdAndMod(NULL, name, &type, &modifier);
+	return type == column->atttypid && modifier == column->atttypmod;
+}
+
+static bool keeps_column(ColumnDef *change, const FormData_pg_attribute *column)
+{
+	const Node *value = change->raw_default;
+	const List *name;
+
+	if (!is_type_of(change->typeName, column) ||
+		GetColumnDefCollation(NULL, change, column->atttypid) != column->attcollation)
+		return false;
+	while (value != NULL && IsA(value, TypeCast) &&
+		   is_type_of(((const TypeCast *) value)->typeName, column))
+		value = ((const TypeCast *) value)->arg;
+	name = value != NULL && IsA(value, ColumnRef) ? ((const ColumnRef *) value)->fields : NIL;
+	return value == NULL || equal(name, list_make1(makeString(pstrdup(NameStr(column->attname)))));
+}
+
+/*
+ * Whether the subcommand gives the distribution column the type that it has, as migration tools do
+ * with any change of a column. Refuses a real change, because PostgreSQL's error has no hint.
+ */
+static bool repeats_distribution_type(const AlterTableStmt *stmt, const AlterTableCmd *cmd)
+{
+	Oid relid;
+	HeapTuple row;
+	Form_pg_attribute column;
+
+	if (cmd->subtype != AT_AlterColumnType && cmd->subtype != AT_DropColumn)
+		return false;
+	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+	if (!is_sharded(relid) || !object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+		(row = SearchSysCacheCopyAttName(relid, cmd->name)) == NULL)
+		return false;
+	column = (Form_pg_attribute) GETSTRUCT(row);
+	if (column->attnum != hash_partition_column(relid))
+		return false;
+	if (cmd->subtype == AT_DropColumn || !keeps_column((ColumnDef *) cmd->def, column))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_TABLE_DEFINITION),
+						errmsg("cannot %s column \"%s\" of sharded table \"%s\"",
+							   cmd->subtype == AT_DropColumn ? "drop" : "change the type of",
+							   cmd->name, get_rel_name(relid)),
+						errdetail("It is the distribution column, and thus the partition key."),
+						errhint("Call nodedb.undistribute_table() first, and shard the table "
+								"again afterwards.")));
+	return true;
+}
+
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
@@ -249,7 +304,8 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
 			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
-		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)))
+		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)) &&
+			!repeats_distribution_type(stmt, cmd))
 			rest.cmds = lappend(rest.cmds, cmd);
 	}
 	if ((for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds)) ||
