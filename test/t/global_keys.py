@@ -150,6 +150,11 @@ LOOKUPS = """
     SELECT id FROM bill WHERE lower(mail) = 'm2' ORDER BY id;
     SELECT a.t, b.t, c.t FROM bill a, bill b LEFT JOIN bill c ON c.id = 99
         WHERE a.id = 2 AND b.id = 3;
+    INSERT INTO line SELECT id, t, id FROM bill; SET enable_seqscan = off; SET enable_indexscan = 0;
+    SELECT t, (SELECT count(*) FROM line WHERE line.t = bill.t AND id > 1) FROM bill WHERE id = 1;
+    SELECT t, (SELECT count(*) FROM line WHERE line.t = bill.t AND id > 1) FROM bill WHERE id = 2;
+    SELECT t, (SELECT count(*) FROM line WHERE line.t = bill.t AND id > 1) FROM bill WHERE id = 4;
+    RESET enable_seqscan; RESET enable_indexscan; DELETE FROM line;
     UPDATE bill SET n = 1 WHERE id = 99;
     BEGIN ISOLATION LEVEL SERIALIZABLE; EXECUTE one (99);
     INSERT INTO bill VALUES (99, 2); EXECUTE one (99);

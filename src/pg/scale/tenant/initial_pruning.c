@@ -10,6 +10,8 @@
  */
 #include "initial_pruning.h"
 
+#include "tenant.h"
+
 #include "util/permission_hook.h"
 
 #include "executor/executor.h"
@@ -98,7 +100,8 @@ Bitmapset *initial_pruning_predict(const QueryDesc *query)
 	Bitmapset *used;
 	QueryDesc *trial;
 
-	if (!may_prune(plan->planTree) && !any_may_prune(plan->subplans))
+	/* The search for a global key takes its snapshot before the template has been replaced. */
+	if (tenant_is_template(plan) || (!may_prune(plan->planTree) && !any_may_prune(plan->subplans)))
 		return NULL;
 	trial = CreateQueryDesc(plan, query->sourceText, query->snapshot, InvalidSnapshot,
 							None_Receiver, query->params, query->queryEnv, 0);

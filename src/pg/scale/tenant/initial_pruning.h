@@ -8,7 +8,7 @@
 
 #include "executor/execdesc.h"
 
-/* The range table indexes that the plan would use if it started now. NULL if it has no pruning. */
+/* The range table indexes that the plan would use if it started now. NULL if it may use all. */
 extern Bitmapset *initial_pruning_predict(const QueryDesc *query);
 /* Whether a query that has started scans every partition that it would scan if it started now. */
 extern bool initial_pruning_still_holds(const QueryDesc *query);

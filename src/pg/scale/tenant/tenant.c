@@ -70,6 +70,11 @@ static void set_note(PlannedStmt *plan, List *note)
 	linitial_node(RangeTblEntry, plan->rtable)->joinleftcols = note;
 }
 
+bool tenant_is_template(const PlannedStmt *plan)
+{
+	return list_length(get_note(plan)) > NOTE_QUERY;
+}
+
 static List *get_choices(const PlannedStmt *plan)
 {
 	return get_note(plan) != NIL ? list_nth(get_note(plan), NOTE_CHOICES) : NIL;
@@ -332,7 +337,7 @@ PlannedStmt *tenant_original_plan(const QueryDesc *query)
 
 void tenant_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	if (list_length(get_note(query->plannedstmt)) > NOTE_QUERY)
+	if (tenant_is_template(query->plannedstmt))
 		bind_query(query, call->eflags);
 	executor_next(query, call);
 }

@@ -18,6 +18,8 @@ extern ExecutorHook tenant_executor_end;
 
 /* The plan that the query's caller has passed to the executor, which is the one in its portal. */
 extern PlannedStmt *tenant_original_plan(const QueryDesc *query);
+/* A template names partitioned tables in place of their shards, so the executor cannot start it. */
+extern bool tenant_is_template(const PlannedStmt *plan);
 /* Whether the expression has chosen a shard of this running plan, and so has raised no error. */
 extern bool tenant_has_evaluated(const PlannedStmt *plan, const Expr *expression);
 
