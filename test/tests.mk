@@ -209,6 +209,7 @@ test-apps:
 
 # Install on fresh systems, as users do. Needs the network.
 test-packages:
+	@test/deps packages
 	@test/packages/run $(PACKAGES)
 
 test-containers:
