@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Commands on a sharded table wait for its writers without deadlocks, and let the applier run."""
 from harness import equal, fails, long_program, long_test, main, poll, setup
+from lock_sessions import Load
 import replicas
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 
@@ -104,6 +105,68 @@ def clients_continue_while_a_concurrent_drop_waits_for_maintenance_of_a_shard(c)
             c.execute(3, "SET lock_timeout = '5s'; UPDATE trimmed SET n = id WHERE id = %d" % key)
         maintenance.execute("COMMIT")
         equal(drop.end(), "ok")
+
+
+@long_test
+def a_waiting_concurrent_command_lets_the_holder_of_its_table_go_on(c):
+    create(c, "analyzed")
+    make(c, "CREATE INDEX analyzed_n ON analyzed (n)")
+    for held, next_command in (("analyzed", "ALTER TABLE analyzed ADD IF NOT EXISTS z int"),
+                               ("analyzed_%d" % (SHARDS - 1), "ANALYZE analyzed")):
+        with built_index(c, "CREATE INDEX CONCURRENTLY passing ON analyzed (n)") as session, \
+                Session(c, 3) as holder:
+            for step in "create", "drop":
+                holder.execute("BEGIN; ANALYZE " + held)
+                if step == "create":
+                    release(c, 1, "index-built")
+                else:
+                    session.start("DROP INDEX CONCURRENTLY passing")
+                await_wait(c, session)
+                holder.execute(next_command + "; COMMIT")
+                equal(session.end(), "ok", step + " behind " + held)
+
+
+@long_test
+def a_change_that_has_waited_for_a_migration_does_not_deadlock_with_a_newer_build(c):
+    make(c, "CREATE TABLE queued (a int, b int); CREATE INDEX queued_a ON queued (a)")
+    for command in "DROP INDEX CONCURRENTLY queued_a", "ALTER TABLE queued ADD c int":
+        with Session(c, 2) as migration, Session(c, 3) as change, Session(c, 2) as build:
+            migration.execute("BEGIN; CREATE TABLE unrelated (); DROP TABLE unrelated")
+            await_wait(c, change.start(command))
+            build.start("CREATE INDEX CONCURRENTLY ON queued (b)")
+            poll("the builder's wait", lambda: local(
+                c, 3, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'virtualxid' AND pid <> $1"
+                " AND clock_timestamp() - state_change > '1.5 s'", change.pid), SECONDS)
+            migration.execute("COMMIT")
+            equal((change.end(), build.end()), ("ok", "ok"), command)
+
+
+@long_test
+def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
+    make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
+    keys = create(c, "used", "n amount, m mood")
+    make(c, "CREATE TABLE also_used (n amount, m mood); CREATE INDEX used_n ON used (n);"
+            " CREATE STATISTICS used_pair ON id, n FROM used")
+    for command in ("ALTER INDEX used_n RENAME TO used_by_n", "ALTER DOMAIN amount SET DEFAULT 1",
+                    "ALTER TYPE mood RENAME VALUE 'low' TO 'sad'", "ALTER TYPE mood RENAME TO tone",
+                    "ALTER STATISTICS used_pair SET STATISTICS 5", "DROP STATISTICS used_pair"):
+        with Session(c, 2) as reader, Session(c, 1) as session:
+            reader.execute("BEGIN; TABLE used")
+            await_wait(c, session.start(command))
+            for node in c:
+                c.execute(node, "SET lock_timeout = '5s'; INSERT INTO also_used VALUES (1);"
+                                " UPDATE used SET n = 1 WHERE id = %d" % keys[node])
+            reader.execute("COMMIT")
+            equal(session.end(), "ok", command)
+
+
+@long_test
+def overlapping_readers_do_not_starve_such_a_command(c):
+    make(c, "CREATE TABLE popular (n int); CREATE INDEX popular_n ON popular (n)")
+    with Load(c, [1, 1, 2, 2, 3, 3], "SELECT count(*), pg_sleep(0.3) FROM popular") as load, \
+            Session(c, 1) as session:
+        load.advance(2)
+        equal(session.start("ALTER INDEX popular_n RENAME TO renamed").end(2 * SECONDS), "ok")
 
 
 @long_test

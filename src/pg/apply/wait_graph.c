@@ -17,6 +17,7 @@
 #include "locks/holders.h"
 #include "locks/shared.h"
 #include "locks/waiting.h"
+#include "state/member/cluster_version.h"
 #include "state/worker/database_workers.h"
 #include "parallel.h"
 #include "scale/remote/link_port.h"
@@ -400,6 +401,9 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	else if (last_row->table != 0 && (builds_index ? type == LOCKTAG_VIRTUALTRANSACTION : on_row))
 	{
 		wait->kind = builds_index ? LOCK_WAIT_TABLE : LOCK_WAIT_ROW;
+		/* A builder begins again after a deadlock, whereas a client would get the error. */
+		if (builds_index && cluster_runs_0_7())
+			wait->timeout_ms = LOCKS_YIELDING;
 		wait->mode = last_row->mode;
 		wait->table = last_row->table;
 		wait->key = last_row->key;

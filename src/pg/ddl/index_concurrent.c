@@ -961,7 +961,8 @@ static void refuse_if_renamed(const Build *b)
 static bool await_maintenance_and_release(void *table)
 {
 	session_before_utility();
-	table_locks_exclude_maintenance(list_make1_oid(*(Oid *) table));
+	if (cluster_runs_0_7())
+		(void) table_locks_acquire(*(Oid *) table, ShareUpdateExclusiveLock, TABLE_LOCK_POLITE);
 	return false;
 }
 

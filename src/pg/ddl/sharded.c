@@ -3,7 +3,7 @@
  */
 #include "sharded.h"
 
-#include "locks/tables.h"
+#include "locks/polite.h"
 #include "scope.h"
 #include "session/session.h"
 #include "shard_tree.h"
@@ -85,10 +85,12 @@ void sharded_check_unique_index(Oid relid, const IndexStmt *stmt)
 /* Writers lock the parent before any shard, so none of them can hold a shard and wait for another. */
 void sharded_lock_politely(Oid relid, LOCKMODE mode)
 {
-	ListCell *cell;
+	List *relids;
+	List *modes = NIL;
 
 	session_before_utility();
-	table_locks_exclude_maintenance(lcons_oid(relid, sharded_shards(relid)));
-	foreach (cell, lcons_oid(relid, sharded_shards(relid)))
-		(void) table_locks_acquire(lfirst_oid(cell), mode, TABLE_LOCK_POLITE);
+	relids = lcons_oid(relid, sharded_shards(relid));
+	while (list_length(modes) < list_length(relids))
+		modes = lappend_int(modes, mode);
+	(void) polite_locks_acquire(relids, modes);
 }

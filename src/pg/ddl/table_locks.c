@@ -21,6 +21,7 @@
 #include "capture/writeset.h"
 #include "locks/ended.h"
 #include "locks/owner.h"
+#include "locks/polite.h"
 #include "locks/tables.h"
 #include "locks/upgrade.h"
 #include "state/member/cluster_version.h"
@@ -207,12 +208,26 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 
 /* ---- schema changes ---- */
 
+/* Whether PostgreSQL would let the tables' readers continue, so that nobody expects a queue. */
+static bool locks_tables_only_here(const Node *stmt)
+{
+	ObjectType renamed =
+		IsA(stmt, RenameStmt) ? ((const RenameStmt *) stmt)->renameType : OBJECT_TABLE;
+
+	return IsA(stmt, AlterEnumStmt) || IsA(stmt, AlterDomainStmt) || IsA(stmt, AlterStatsStmt) ||
+		   (IsA(stmt, DropStmt) && ((const DropStmt *) stmt)->removeType == OBJECT_STATISTIC_EXT) ||
+		   renamed == OBJECT_INDEX || renamed == OBJECT_TYPE || renamed == OBJECT_DOMAIN ||
+		   renamed == OBJECT_DOMCONSTRAINT || renamed == OBJECT_STATISTIC_EXT;
+}
+
 static TableLockWait wait_of(const DdlCommand *c)
 {
 	if (IsA(c->stmt, CallStmt))
 		return TABLE_LOCK_UPGRADE;
-	return c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ? TABLE_LOCK_POLITE
-																				 : TABLE_LOCK_QUEUE;
+	if (c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ||
+		locks_tables_only_here(c->stmt))
+		return TABLE_LOCK_POLITE;
+	return TABLE_LOCK_QUEUE;
 }
 
 /* Returns the relations that a command with a weak mode locks on all nodes (invariant 3). */
@@ -277,8 +292,7 @@ typedef struct Locking
 /* PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. */
 static bool may_be_additional(const DdlCommand *c, Oid relid)
 {
-	return IsA(c->stmt, AlterEnumStmt) || IsA(c->stmt, AlterDomainStmt) ||
-		   (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
+	return (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
 		   has_superclass(relid);
 }
 
@@ -315,8 +329,6 @@ static void lock_in_order(void *arg)
 
 	if (ddl_is_extension(c->stmt))
 		relids = tables_of_update(c);
-	if (wait_of(c) == TABLE_LOCK_POLITE && list_length(relids) > 1)
-		table_locks_exclude_maintenance(relids);
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
@@ -478,12 +490,24 @@ static bool await_child_and_release(void *arg)
 	return false;
 }
 
+static bool lock_politely(const DdlCommand *c)
+{
+	List *modes = NIL;
+	ListCell *cell;
+
+	foreach (cell, c->as_named)
+		modes = lappend_int(modes, ddl_relation_lock_mode(c, lfirst_oid(cell)));
+	return polite_locks_acquire(c->as_named, modes);
+}
+
 bool ddl_lock_relations(const DdlCommand *c)
 {
 	Locking locking = {.command = c};
 
 	if (!ddl_locks_relations(c))
 		return false;
+	if (wait_of(c) == TABLE_LOCK_POLITE && ddl_lock_mode(c->stmt) >= ShareLock)
+		return lock_politely(c);
 	if (IsA(c->stmt, CallStmt) && list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
 		lock_all_or_none(&locking);
 	else

@@ -38,6 +38,8 @@
 
 #define POLL_MS 10
 #define POLITE_ATTEMPT_MS 50
+#define POLITE_ATTEMPT_MS_MAX 2000
+#define POLITE_LONG_EVERY_MAX 128 /* attempts */
 #define POLITE_PAUSE_MS_MAX 400
 
 typedef struct TableRequest
@@ -49,6 +51,7 @@ typedef struct TableRequest
 	LockSpec spec;
 	TableLockNote note;
 	uint32 number;
+	int attempt_ms; /* for TABLE_LOCK_POLITE */
 	TimestampTz began;
 	TimestampTz answered; /* when a leader last showed that it has the request */
 	bool locked;
@@ -147,7 +150,7 @@ static void lock_locally(const TableRequest *request, LOCKMODE mode)
 	if (timeout_ms > 0)
 		LockTimeout = (int) Max(1, timeout_ms - lock_waiting_elapsed_ms());
 	if (request->wait == TABLE_LOCK_POLITE)
-		LockTimeout = timeout_ms > 0 ? Min(LockTimeout, POLITE_ATTEMPT_MS) : POLITE_ATTEMPT_MS;
+		LockTimeout = timeout_ms > 0 ? Min(LockTimeout, request->attempt_ms) : request->attempt_ms;
 	PG_TRY();
 	{
 		InvalidateCatalogSnapshot();
@@ -242,7 +245,7 @@ static bool advance_request(TableRequest *request)
 		return true;
 	}
 	if (request->wait == TABLE_LOCK_POLITE && result == LOCKS_QUEUED &&
-		TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(), POLITE_ATTEMPT_MS))
+		TimestampDifferenceExceeds(request->began, GetCurrentTimestamp(), request->attempt_ms))
 		return true;
 	if (result == LOCKS_QUEUED)
 		wait_behind_holder(request);
@@ -286,6 +289,15 @@ static bool ends_only_attempt(void *arg, const ErrorData *error)
 	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE && request->wait == TABLE_LOCK_POLITE;
 }
 
+/* Ever fewer attempts are ever longer, so that overlapping transactions do not starve the request. */
+static int polite_attempt_ms(int attempts)
+{
+	bool is_long = (attempts & (attempts - 1)) == 0 || attempts % POLITE_LONG_EVERY_MAX == 0;
+
+	return is_long ? Min(POLITE_ATTEMPT_MS_MAX, POLITE_ATTEMPT_MS * Max(1, attempts / 2))
+				   : POLITE_ATTEMPT_MS;
+}
+
 static void pause_politely(int attempts)
 {
 	long pause_ms = Min(POLITE_PAUSE_MS_MAX, (long) POLITE_ATTEMPT_MS * attempts);
@@ -312,6 +324,7 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 									  .timeout_ms = wait == TABLE_LOCK_YIELD ? LOCKS_YIELDING : 0});
 	for (int attempts = 1; !request.locked; attempts++)
 	{
+		request.attempt_ms = polite_attempt_ms(attempts);
 		(void) subtransaction_try(make_attempt, ends_only_attempt, &request);
 		/* Several SHARE requests can block one waiter, so they must be absent at the same time. */
 		if (!request.locked && (wait == TABLE_LOCK_POLITE || (mode == ShareLock && attempts > 1)))
@@ -330,14 +343,4 @@ bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
 bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
 {
 	return acquire_in_modes(relid, ExclusiveLock, local_mode, wait);
-}
-
-void table_locks_exclude_maintenance(const List *relids)
-{
-	const ListCell *cell;
-
-	foreach (cell, cluster_runs_0_7() ? relids : NIL)
-		if (table_locks_local_mode(lfirst_oid(cell)) < ShareUpdateExclusiveLock)
-			(void) table_locks_acquire(lfirst_oid(cell), ShareUpdateExclusiveLock,
-									   TABLE_LOCK_QUEUE);
 }

@@ -14,7 +14,7 @@ typedef enum TableLockWait
 	TABLE_LOCK_UPGRADE, /* the same, for a command that will strengthen the lock (upgrade.h) */
 	TABLE_LOCK_YIELD,	/* like TABLE_LOCK_QUEUE, but always the victim of a deadlock */
 	TABLE_LOCK_NOWAIT,	/* 55P03 if the table is busy */
-	TABLE_LOCK_POLITE	/* for CONCURRENTLY: later statements wait for a moment at most */
+	TABLE_LOCK_POLITE	/* later statements wait for a moment at most; see also polite.h */
 } TableLockWait;
 
 /*
@@ -32,11 +32,6 @@ extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
  * nodedb.large_objects.
  */
 extern bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait);
-/*
- * Precedes polite locks on several tables. It waits for their VACUUM or REINDEX CONCURRENTLY in a
- * mode that lets clients continue, so that the first table is not blocked while another is awaited.
- */
-extern void table_locks_exclude_maintenance(const List *relids);
 /* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
 extern LOCKMODE table_locks_local_mode(Oid relid);
 
