@@ -269,6 +269,7 @@ static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, Re
 	index_aside_relation_info(root, relid, is_parent, rel); /* hides indexes that are set aside */
 	remote_relation_info(root, relid, is_parent, rel);		/* limits scans of remote tables */
 	pushdown_relation_info(root, relid, is_parent, rel);	/* enables partitionwise plans */
+	subplans_relation_info(root, relid, is_parent, rel);	/* keeps subplans from being lost */
 }
 
 static void inner_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry)

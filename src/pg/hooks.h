@@ -218,6 +218,7 @@ typedef void RelationInfoHook(PlannerInfo *root, Oid relid, bool is_parent, RelO
 extern RelationInfoHook index_aside_relation_info;
 extern RelationInfoHook pushdown_relation_info;
 extern RelationInfoHook remote_relation_info;
+extern RelationInfoHook subplans_relation_info;
 
 typedef void PathlistHook(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEntry *entry);
 extern PathlistHook costs_pathlist;

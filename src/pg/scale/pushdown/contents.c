@@ -124,8 +124,11 @@ static void survey_tree(Plan *plan, bool with_init_plans, Survey *survey);
 
 static void survey_subplan(SubPlan *call, Survey *survey)
 {
+	Plan *plan = list_nth(survey->scope->subplans, call->plan_id - 1);
 	ListCell *cell;
 
+	/* PostgreSQL can discard a subplan that min() or max() still calls. The executor reports that. */
+	survey->failed |= plan == NULL;
 	survey->failed |= call->subLinkType == CTE_SUBLINK || call->subLinkType == MULTIEXPR_SUBLINK;
 	if (survey->failed || bms_is_member(call->plan_id, survey->subplans))
 		return;
@@ -135,7 +138,7 @@ static void survey_subplan(SubPlan *call, Survey *survey)
 	foreach (cell, call->setParam)
 		survey->own_params = bms_add_member(survey->own_params, lfirst_int(cell));
 	survey->subplan_depth++;
-	survey_tree(list_nth(survey->scope->subplans, call->plan_id - 1), true, survey);
+	survey_tree(plan, true, survey);
 	survey->subplan_depth--;
 }
 

@@ -115,9 +115,28 @@ void subplans_correct(PlannedStmt *statement)
 	if (survey.hashed == NULL || !has_several_shards(statement))
 		return;
 	foreach (cell, statement->subplans)
-		if (bms_is_member(foreach_current_index(cell) + 1, survey.hashed))
+		if (lfirst(cell) != NULL && bms_is_member(foreach_current_index(cell) + 1, survey.hashed))
 			lfirst(cell) = keep_rows(lfirst(cell));
 	statement->rewindPlanIDs = bms_union(statement->rewindPlanIDs, survey.hashed);
+}
+
+/* ---- min() and max() ---- */
+
+/* The planner has added the path that scans an index for each aggregate, and no other one yet. */
+void subplans_relation_info(PlannerInfo *root, Oid relid, bool is_parent, RelOptInfo *rel)
+{
+	ListCell *cell;
+
+	foreach (cell, root->hasAlternativeSubPlans ? root->upper_rels[UPPERREL_GROUP_AGG] : NIL)
+	{
+		RelOptInfo *grouped = lfirst(cell);
+		const Path *path = grouped->pathlist != NIL ? linitial(grouped->pathlist) : NULL;
+
+		if (path != NULL && IsA(path, MinMaxAggPath) &&
+			list_length(((const MinMaxAggPath *) path)->mmaggregates) > 1 &&
+			shard_tree_is_sharded(relid))
+			grouped->pathlist = NIL;
+	}
 }
 
 /* ---- a hash table for each shard ---- */
