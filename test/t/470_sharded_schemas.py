@@ -464,11 +464,14 @@ def the_distribution_column_can_be_given_its_own_type(c):
     """Migration tools repeat the type whenever they change another property of a column."""
     with schema(c, "retyped", SHOP + "; CREATE TABLE tag (t varchar(9), n int);"
                 " INSERT INTO tag VALUES ('a', 1), ('b', 2), ('c', 3)") as p:
-        p.shard("firm", "item", "tag")
+        p.run("CREATE TABLE log (t int, day int) PARTITION BY RANGE (day);"
+              " CREATE TABLE log_old PARTITION OF log DEFAULT; INSERT INTO log VALUES (1, 1)")
+        p.shard("firm", "item", "tag", "log")
+        p.run("ALTER TABLE log ALTER t TYPE int, ADD n int DEFAULT 2", "TABLE log")
         p.run("ALTER TABLE item ALTER t TYPE integer USING (t::integer)",
               "ALTER TABLE firm ALTER t TYPE int4, ALTER t SET DEFAULT 5",
               "ALTER TABLE tag ALTER t TYPE varchar(9) USING t, ALTER n TYPE text USING t || n",
-              "TABLE tag", "TABLE item", *LISTINGS)
+              "TABLE tag", "TABLE item", *LISTINGS[:5])
         p.fail("23503", "INSERT INTO item VALUES (7, 1, 1)")
         for change in ("varchar(8)", 'varchar(9) COLLATE "C"', "varchar(9) USING upper(t)",
                        "varchar(9) USING t::char(1)", "varchar(9) USING n"):
@@ -477,6 +480,22 @@ def the_distribution_column_can_be_given_its_own_type(c):
         error = fails("42P16", p.sharded.execute, "ALTER TABLE tag DROP t")
         assert "undistribute_table" in error.hint
     same_schema(c)
+
+
+@test
+def min_and_max_can_share_a_subquery(c):
+    """If min() and max() choose different forms of a subquery, PostgreSQL discards both."""
+    with schema(c, "lost", "CREATE TABLE item (t int, id int PRIMARY KEY, k int UNIQUE, v int);"
+                " CREATE INDEX ON item (t)") as p:
+        p.shard("item")
+        query = ("SELECT min(t), max(k) FROM item"
+                 " WHERE v > 3 OR EXISTS (SELECT FROM item i WHERE i.t = item.v)")
+        for rows, gaps in itertools.product((20, 40, 80, 160), (2, 5, 9)):
+            p.run(f"TRUNCATE item; INSERT INTO item SELECT g % 8, g, nullif(g, g - g % {gaps}),"
+                  f" g % 7 FROM generate_series(1, {rows}) g; ANALYZE item")
+            for cost in 0.0025, 0.01, 0.001:
+                p.run(f"SET cpu_operator_cost = {cost}")
+                equal(outcome(p.sharded, query), outcome(p.plain, query.replace("(k)", "(k + 0)")))
 
 
 @test

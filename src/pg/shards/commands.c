@@ -254,6 +254,20 @@ static bool keeps_column(ColumnDef *change, const FormData_pg_attribute *column)
 	return value == NULL || equal(name, list_make1(makeString(pstrdup(NameStr(column->attname)))));
 }
 
+/* The sharded tables may be the partitions of this one. */
+static bool is_distribution_column(Oid relid, const char *name)
+{
+	ListCell *cell;
+
+	if (get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE)
+		return false;
+	foreach (cell, find_all_inheritors(relid, NoLock, NULL))
+		if (is_sharded(lfirst_oid(cell)) &&
+			get_attnum(lfirst_oid(cell), name) == hash_partition_column(lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
 /*
  * Whether the subcommand gives the distribution column the type that it has, as migration tools do
  * with any change of a column. Refuses a real change, because PostgreSQL's error has no hint.
@@ -267,12 +281,11 @@ static bool repeats_distribution_type(const AlterTableStmt *stmt, const AlterTab
 	if (cmd->subtype != AT_AlterColumnType && cmd->subtype != AT_DropColumn)
 		return false;
 	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
-	if (!is_sharded(relid) || !object_ownercheck(RelationRelationId, relid, GetUserId()) ||
+	if (!is_distribution_column(relid, cmd->name) ||
+		!object_ownercheck(RelationRelationId, relid, GetUserId()) ||
 		(row = SearchSysCacheCopyAttName(relid, cmd->name)) == NULL)
 		return false;
 	column = (Form_pg_attribute) GETSTRUCT(row);
-	if (column->attnum != hash_partition_column(relid))
-		return false;
 	if (cmd->subtype == AT_DropColumn || !keeps_column((ColumnDef *) cmd->def, column))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TABLE_DEFINITION),
 						errmsg("cannot %s column \"%s\" of sharded table \"%s\"",
@@ -288,6 +301,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
 	List *for_shards = NIL;
+	bool has_shards = is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true));
 	LOCKMODE mode;
 	Oid relid;
 	ListCell *cell;
@@ -297,6 +311,13 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	{
 		AlterTableCmd *cmd = lfirst(cell);
 
+		if (repeats_distribution_type(stmt, cmd))
+			continue;
+		if (!has_shards)
+		{
+			rest.cmds = lappend(rest.cmds, cmd);
+			continue;
+		}
 		if (is_replaced(stmt, cmd) || sets_not_null_too_early(stmt, cmd) ||
 			changes_n_distinct(cmd) || cmd->subtype == AT_ChangeOwner ||
 			cmd->subtype == AT_EnableRowSecurity || cmd->subtype == AT_DisableRowSecurity ||
@@ -304,12 +325,10 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			 (cmd->subtype == AT_ReplicaIdentity || cmd->subtype == AT_SetCompression ||
 			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
-		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)) &&
-			!repeats_distribution_type(stmt, cmd))
+		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)))
 			rest.cmds = lappend(rest.cmds, cmd);
 	}
-	if ((for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds)) ||
-		!is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true)))
+	if (for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds))
 		return false;
 	mode = AlterTableGetLockLevel(stmt->cmds);
 	relid = run_rest(call, stmt, &rest);
