@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
 """Commands on a sharded table wait for its writers without deadlocks, and let the applier run."""
+import itertools
+
 from harness import equal, fails, long_program, long_test, main, poll, setup
 from lock_sessions import Load
 import replicas
@@ -129,16 +131,19 @@ def a_waiting_concurrent_command_lets_the_holder_of_its_table_go_on(c):
 @long_test
 def a_change_that_has_waited_for_a_migration_does_not_deadlock_with_a_newer_build(c):
     make(c, "CREATE TABLE queued (a int, b int); CREATE INDEX queued_a ON queued (a)")
-    for command in "DROP INDEX CONCURRENTLY queued_a", "ALTER TABLE queued ADD c int":
+    create(c, "split", "a int, b int")
+    make(c, "CREATE INDEX split_a ON split (a)")
+    for table, command in itertools.product(
+            ("queued", "split"), ("DROP INDEX CONCURRENTLY %s_a", "ALTER TABLE %s ADD c int")):
         with Session(c, 2) as migration, Session(c, 3) as change, Session(c, 2) as build:
             migration.execute("BEGIN; CREATE TABLE unrelated (); DROP TABLE unrelated")
-            await_wait(c, change.start(command))
-            build.start("CREATE INDEX CONCURRENTLY ON queued (b)")
+            await_wait(c, change.start(command % table))
+            build.start("CREATE INDEX CONCURRENTLY ON %s (b)" % table)
             poll("the builder's wait", lambda: local(
                 c, 3, "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'virtualxid' AND pid <> $1"
                 " AND clock_timestamp() - state_change > '1.5 s'", change.pid), SECONDS)
             migration.execute("COMMIT")
-            equal((change.end(), build.end()), ("ok", "ok"), command)
+            equal((change.end(), build.end()), ("ok", "ok"), command % table)
 
 
 @long_test

@@ -128,6 +128,7 @@
 #define LOCK_CHECK_MS 100
 #define POLL_MS 100
 #define RETRY_PAUSE_MAX_MS 500
+#define DEADLOCK_PAUSE_MS 1000 /* of a builder, times the number of its attempts */
 #define INVALID_POLLS 10
 #define TRIES 5 /* of one node, when its builder was ended or met something that can pass */
 /* Ends the command of a session that uses lz4. Whether an entry fits in the index depends on the method, and older builders ignore a comment. */
@@ -1867,7 +1868,12 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 			 tries == 0 || (b.failed != NULL && tries < TRIES &&
 							!WORKER_SESSION_HIT_LIMIT(b.code) && b.code != ERRCODE_OBJECT_IN_USE);
 			 tries++)
+		{
+			/* The other member of the deadlock may ask for the table only now and then. */
+			if (tries > 0 && b.code == ERRCODE_T_R_DEADLOCK_DETECTED)
+				background_sleep(tries * DEADLOCK_PAUSE_MS);
 			try_build(&b);
+		}
 		in_own_transaction(note_end, &b);
 	}
 }

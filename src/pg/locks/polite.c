@@ -5,6 +5,7 @@
  * 1. The backend waits only briefly while it holds one of the tables. If the next one stays busy, it
  *    releases them all, waits for that one, and begins again.
  * 2. Such a brief wait is the victim of any deadlock that it is part of, and then only ends the round.
+ *    Transactions that use two of the tables could end every round, so the command fails at last.
  */
 #include "polite.h"
 
@@ -16,6 +17,7 @@
 
 /* A brief wait lasts up to so many times lock_attempt_ms(). */
 #define PATIENCE_MAX 8
+#define DEADLOCKS_MAX 128
 
 typedef struct Round
 {
@@ -24,6 +26,7 @@ typedef struct Round
 	LockAttempts attempts;
 	int position; /* of the table that is being locked */
 	int patience;
+	int deadlocks;
 	bool any;
 } Round;
 
@@ -50,8 +53,9 @@ static void lock_all(void *arg)
 
 static bool ends_only_round(void *arg, const ErrorData *error)
 {
-	const Round *round = arg;
+	Round *round = arg;
 
+	round->deadlocks += error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 	return round->position > 0 && (error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
 								   lock_attempts_may_retry(&round->attempts, error));
 }
@@ -72,6 +76,12 @@ static void lock_in_rounds(Round *round)
 
 	while (!subtransaction_try(lock_all, ends_only_round, round))
 	{
+		if (round->deadlocks >= DEADLOCKS_MAX)
+			ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+							errdetail("The command must lock %d tables together, and has given way "
+									  "%d times to transactions that use several of them.",
+									  list_length(round->relids), round->deadlocks),
+							errhint("Run it when those tables are less busy.")));
 		if (bms_is_member(round->position, were_busy))
 			round->patience = Min(PATIENCE_MAX, round->patience + 1);
 		were_busy = bms_add_member(were_busy, round->position);
