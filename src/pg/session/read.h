@@ -60,4 +60,7 @@ extern void read_deferred_confirm_except(NdGroupId group);
 extern uint64 read_deferred_term(NdGroupId group);
 pg_noreturn extern void read_deferred_raise_lost(void);
 
+/* Release the views of STABLE functions whose snapshots have been popped (read_stable.c). */
+extern void read_stable_release_finished(void);
+
 #endif

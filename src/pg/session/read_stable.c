@@ -11,6 +11,7 @@
  */
 #include "read_partial.h"
 
+#include "read.h"
 #include "read_internal.h"
 #include "row_functions.h"
 
@@ -81,7 +82,7 @@ bool read_stable_is_called_for_rows(QueryDesc *query)
 	return false;
 }
 
-static void release_finished_views(void)
+void read_stable_release_finished(void)
 {
 	ListCell *cell;
 
@@ -108,7 +109,7 @@ void read_stable_keep(ReadView *view, Snapshot snapshot)
 	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
 	KeptView *kept = palloc(sizeof(KeptView));
 
-	release_finished_views();
+	read_stable_release_finished();
 	*kept = (KeptView){view->id, snapshot};
 	kept_views = lappend(kept_views, kept);
 	view->hold_count++;

@@ -16,6 +16,7 @@
 #include "ddl/ddl.h"
 #include "layout.h"
 #include "placement.h"
+#include "session/read.h"
 #include "shard_tree.h"
 #include "state/replica/resharded.h"
 #include "util/hash_table.h"
@@ -247,6 +248,8 @@ bool shard_dump_is_whole(Oid relid)
 	PushActiveSnapshot(GetLatestSnapshot());
 	tables = find_whole_tables(PointerGetDatum(construct_empty_array(TEXTOID)), relid);
 	PopActiveSnapshot();
+	/* Concurrent index builds would wait for the query's cluster snapshot during the resharding. */
+	read_stable_release_finished();
 	return tables != NIL && shard_tree_is_sharded(relid);
 }
 

@@ -48,8 +48,6 @@
 #define FIRST_STEP_ROW (-2)
 #define POLL_MS 100
 #define STEP_ATTEMPTS_MAX 5
-/* Times the failed attempts. A REINDEX CONCURRENTLY advances only while no builder runs. */
-#define STEP_PAUSE_MS 1000
 #define NOTICE_MS 3000 /* how long a call waits for another plan before it says so */
 #define RESUME_EVERY_MS 5000
 #define RESUMPTIONS_MAX 20 /* the work itself may be what crashes the server */
@@ -426,7 +424,7 @@ static void run_steps(const ShardPlan *plan)
 		call.attempts = 0;
 		if (plan->in_workers)
 			while (!subtransaction_try(call_step_worker, retries_step, &call))
-				background_sleep(call.attempts * STEP_PAUSE_MS);
+				background_sleep(POLL_MS);
 		else
 		{
 			ddl_shards_prepare(wanted, true);
