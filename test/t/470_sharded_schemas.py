@@ -468,6 +468,8 @@ def the_distribution_column_can_be_given_its_own_type(c):
               " CREATE TABLE log_old PARTITION OF log DEFAULT; INSERT INTO log VALUES (1, 1)")
         p.shard("firm", "item", "tag", "log")
         p.run("ALTER TABLE log ALTER t TYPE int, ADD n int DEFAULT 2", "TABLE log")
+        for table in "ONLY log", "log_old":
+            fails("42P16", p.sharded.execute, f"ALTER TABLE {table} ALTER t TYPE int")
         p.run("ALTER TABLE item ALTER t TYPE integer USING (t::integer)",
               "ALTER TABLE firm ALTER t TYPE int4, ALTER t SET DEFAULT 5",
               "ALTER TABLE tag ALTER t TYPE varchar(9) USING t, ALTER n TYPE text USING t || n",

@@ -286,6 +286,9 @@ static bool repeats_distribution_type(const AlterTableStmt *stmt, const AlterTab
 		(row = SearchSysCacheCopyAttName(relid, cmd->name)) == NULL)
 		return false;
 	column = (Form_pg_attribute) GETSTRUCT(row);
+	/* PostgreSQL refuses these for a table with time partitions even if it is not sharded. */
+	if (column->attinhcount > 0 || (!stmt->relation->inh && !is_sharded(relid)))
+		return false;
 	if (cmd->subtype == AT_DropColumn || !keeps_column((ColumnDef *) cmd->def, column))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_TABLE_DEFINITION),
 						errmsg("cannot %s column \"%s\" of sharded table \"%s\"",
