@@ -392,10 +392,10 @@ def a_call_that_waits_for_another_plan_takes_part_in_deadlock_detection(c):
 
 
 @long_test
-def a_reader_that_waits_for_a_concurrent_index_build_ends_the_call(c):
+def a_concurrent_index_build_gives_way_to_a_reader_that_postpones_the_switch(c):
     make(c, "CREATE TABLE apart (n int)")
     equal(outcomes_of_a_cycle(c, "LOCK apart IN SHARE MODE",
-                              "CREATE INDEX CONCURRENTLY ON apart (n)"), ["40P01", "ok", "ok"])
+                              "CREATE INDEX CONCURRENTLY ON apart (n)"), ["ok"] * 3)
     make(c, "DROP TABLE apart")
 
 

@@ -174,10 +174,10 @@ static void rename_other(const ObjectAddress *object, const char *keyword, const
 }
 
 /* SQL has no command for this. */
-static void rename_operator(Oid operator, const char * name)
+static void rename_operator(Oid oid, const char *name)
 {
 	Relation catalog = table_open(OperatorRelationId, RowExclusiveLock);
-	HeapTuple row = SearchSysCacheCopy1(OPEROID, ObjectIdGetDatum(operator));
+	HeapTuple row = SearchSysCacheCopy1(OPEROID, ObjectIdGetDatum(oid));
 
 	namestrcpy(&((Form_pg_operator) GETSTRUCT(row))->oprname, name);
 	CatalogTupleUpdate(catalog, &row->t_self, row);

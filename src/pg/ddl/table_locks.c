@@ -209,7 +209,7 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 /* ---- schema changes ---- */
 
 /* Whether PostgreSQL would let the tables' readers continue, so that nobody expects a queue. */
-static bool locks_tables_only_here(const Node *stmt)
+static bool is_unexpected_lock(const Node *stmt)
 {
 	ObjectType renamed =
 		IsA(stmt, RenameStmt) ? ((const RenameStmt *) stmt)->renameType : OBJECT_TABLE;
@@ -225,7 +225,7 @@ static TableLockWait wait_of(const DdlCommand *c)
 	if (IsA(c->stmt, CallStmt))
 		return TABLE_LOCK_UPGRADE;
 	if (c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ||
-		locks_tables_only_here(c->stmt))
+		is_unexpected_lock(c->stmt))
 		return TABLE_LOCK_POLITE;
 	return TABLE_LOCK_QUEUE;
 }

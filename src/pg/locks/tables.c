@@ -289,7 +289,7 @@ static bool ends_only_attempt(void *arg, const ErrorData *error)
 	return error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE && request->wait == TABLE_LOCK_POLITE;
 }
 
-/* Ever fewer attempts are ever longer, so that overlapping transactions do not starve the request. */
+/* An occasional attempt is longer, so that overlapping transactions do not starve the request. */
 static int polite_attempt_ms(int attempts)
 {
 	bool is_long = (attempts & (attempts - 1)) == 0 || attempts % POLITE_LONG_EVERY_MAX == 0;
