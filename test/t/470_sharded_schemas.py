@@ -464,16 +464,17 @@ def the_distribution_column_can_be_given_its_own_type(c):
     """Migration tools repeat the type whenever they change another property of a column."""
     with schema(c, "retyped", SHOP + "; CREATE TABLE tag (t varchar(9), n int);"
                 " INSERT INTO tag VALUES ('a', 1), ('b', 2), ('c', 3)") as p:
-        p.run("CREATE TABLE log (t int, day int) PARTITION BY RANGE (day);"
-              " CREATE TABLE log_old PARTITION OF log DEFAULT; INSERT INTO log VALUES (1, 1)")
-        p.shard("firm", "item", "tag", "log")
-        p.run("ALTER TABLE log ALTER t TYPE int, ADD n int DEFAULT 2", "TABLE log")
-        for table in "ONLY log", "log_old":
-            fails("42P16", p.sharded.execute, f"ALTER TABLE {table} ALTER t TYPE int")
+        p.shard("firm", "item", "tag")
         p.run("ALTER TABLE item ALTER t TYPE integer USING (t::integer)",
               "ALTER TABLE firm ALTER t TYPE int4, ALTER t SET DEFAULT 5",
               "ALTER TABLE tag ALTER t TYPE varchar(9) USING t, ALTER n TYPE text USING t || n",
-              "TABLE tag", "TABLE item", *LISTINGS[:5])
+              "TABLE tag", "TABLE item", *LISTINGS)
+        p.run("CREATE TABLE log (t int, day int) PARTITION BY RANGE (day);"
+              " CREATE TABLE log_old PARTITION OF log DEFAULT; INSERT INTO log VALUES (1, 1)")
+        p.shard("log")
+        p.run("ALTER TABLE log ALTER t TYPE int, ADD n int DEFAULT 2", "TABLE log")
+        for table in "ONLY log", "log_old":
+            fails("42P16", p.sharded.execute, f"ALTER TABLE {table} ALTER t TYPE int")
         p.fail("23503", "INSERT INTO item VALUES (7, 1, 1)")
         for change in ("varchar(8)", 'varchar(9) COLLATE "C"', "varchar(9) USING upper(t)",
                        "varchar(9) USING t::char(1)", "varchar(9) USING n"):
