@@ -166,7 +166,7 @@ def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
 
 
 @long_test
-def overlapping_readers_do_not_starve_such_a_command(c):
+def overlapping_readers_do_not_starve_the_rename_of_an_index(c):
     make(c, "CREATE TABLE popular (n int); CREATE INDEX popular_n ON popular (n)")
     with Load(c, [1, 1, 2, 2, 3, 3], "SELECT count(*), pg_sleep(0.3) FROM popular") as load, \
             Session(c, 1) as session:

@@ -316,7 +316,7 @@ typedef struct DdlRefused
 	uint64		command;
 	int			times;
 	bool		by_name;		/* a name was taken */
-	bool		by_overload;	/* or rather, it had several meanings */
+	bool		by_overload;	/* a function or operator name was ambiguous; implies by_name */
 	List	   *names;			/* char *: of relations that were to come out of it, and did not */
 	List	   *objects;		/* ObjectAddress *: what needs something that it drops or changes */
 } DdlRefused;

@@ -105,7 +105,8 @@ static bool lock_table(const PendingKey *key, LOCKMODE mode)
 {
 	if (get_rel_name(key->index) != NULL)
 		sharded_lock_politely(key->table, mode);
-	PushActiveSnapshot(GetTransactionSnapshot()); /* REINDEX CONCURRENTLY would wait for it */
+	/* Only after the wait, or a REINDEX CONCURRENTLY that holds a shard would wait for it. */
+	PushActiveSnapshot(GetTransactionSnapshot());
 	return get_rel_name(key->index) != NULL;
 }
 

@@ -1869,7 +1869,7 @@ void nodedb_index_builder_main(Oid database, MemoryContext context)
 							!WORKER_SESSION_HIT_LIMIT(b.code) && b.code != ERRCODE_OBJECT_IN_USE);
 			 tries++)
 		{
-			/* The other member of the deadlock may ask for the table only now and then. */
+			/* Leave the other command time to get the table, which it may only poll for. */
 			if (tries > 0 && b.code == ERRCODE_T_R_DEADLOCK_DETECTED)
 				background_sleep(tries * DEADLOCK_PAUSE_MS);
 			try_build(&b);

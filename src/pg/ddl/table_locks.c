@@ -208,8 +208,8 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 
 /* ---- schema changes ---- */
 
-/* Whether PostgreSQL would let the tables' readers continue, so that nobody expects a queue. */
-static bool is_unexpected_lock(const Node *stmt)
+/* Whether PostgreSQL runs the command without blocking the readers of the related tables. */
+static bool postgres_allows_readers(const Node *stmt)
 {
 	ObjectType renamed =
 		IsA(stmt, RenameStmt) ? ((const RenameStmt *) stmt)->renameType : OBJECT_TABLE;
@@ -225,7 +225,7 @@ static TableLockWait wait_of(const DdlCommand *c)
 	if (IsA(c->stmt, CallStmt))
 		return TABLE_LOCK_UPGRADE;
 	if (c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ||
-		is_unexpected_lock(c->stmt))
+		postgres_allows_readers(c->stmt))
 		return TABLE_LOCK_POLITE;
 	return TABLE_LOCK_QUEUE;
 }

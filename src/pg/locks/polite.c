@@ -5,7 +5,7 @@
  * 1. The backend waits only briefly while it holds one of the tables. If the next one stays busy, it
  *    releases them all, waits for that one, and begins again.
  * 2. Such a brief wait is the victim of any deadlock that it is part of, and then only ends the round.
- *    Transactions that use two of the tables could end every round, so the command fails at last.
+ *    Transactions that use two of the tables could end every round, so DEADLOCKS_MAX is the limit.
  */
 #include "polite.h"
 
@@ -15,7 +15,7 @@
 #include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
-/* A brief wait lasts up to so many times lock_attempt_ms(). */
+/* A brief wait lasts at most this many times lock_attempt_ms(). */
 #define PATIENCE_MAX 8
 #define DEADLOCKS_MAX 128
 
