@@ -2,12 +2,11 @@
 """Commands on a sharded table wait for its writers without deadlocks, and let the applier run."""
 import itertools
 
-from harness import equal, fails, long_program, long_test, main, poll, setup
+from harness import equal, fails, long_test, main, poll, setup, test
 from lock_sessions import Load
 import replicas
 from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
 
-long_program()
 setup(nodes=3, factor=2)
 
 SHARDS = 4
@@ -61,7 +60,7 @@ def built_index(c, command):
     return session
 
 
-@long_test
+@test
 def a_concurrent_build_and_reindex_do_not_deadlock(c):
     create(c, "rebuilt")
     make(c, "CREATE TABLE whole (id int PRIMARY KEY, n int)")
@@ -78,7 +77,7 @@ def a_concurrent_build_and_reindex_do_not_deadlock(c):
             equal((reindex.end(), build.end()), ("ok", "ok"), command)
 
 
-@long_test
+@test
 def writers_continue_while_a_concurrent_build_waits_for_maintenance_of_a_shard(c):
     keys = create(c, "vacuumed")
     for node, kind in ((1, "INDEX"), (2, "UNIQUE INDEX")):
@@ -96,7 +95,7 @@ def writers_continue_while_a_concurrent_build_waits_for_maintenance_of_a_shard(c
             equal((build.end(), alter.end()), ("ok", "ok"), kind)
 
 
-@long_test
+@test
 def clients_continue_while_a_concurrent_drop_waits_for_maintenance_of_a_shard(c):
     keys = create(c, "trimmed")
     make(c, "CREATE INDEX trimmed_n ON trimmed (n)")
@@ -146,15 +145,15 @@ def a_change_that_has_waited_for_a_migration_does_not_deadlock_with_a_newer_buil
             equal((change.end(), build.end()), ("ok", "ok"), command % table)
 
 
-@long_test
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")
     make(c, "CREATE TABLE also_used (n amount, m mood); CREATE INDEX used_n ON used (n);"
-            " CREATE STATISTICS used_pair ON id, n FROM used")
-    for command in ("ALTER INDEX used_n RENAME TO used_by_n", "ALTER DOMAIN amount SET DEFAULT 1",
+            " CREATE SCHEMA moods")
+    for command in ("ALTER INDEX used_n RENAME TO used_by_n", "ALTER DOMAIN amount RENAME TO sum",
                     "ALTER TYPE mood RENAME VALUE 'low' TO 'sad'", "ALTER TYPE mood RENAME TO tone",
-                    "ALTER STATISTICS used_pair SET STATISTICS 5", "DROP STATISTICS used_pair"):
+                    "ALTER TYPE tone SET SCHEMA moods"):
         with Session(c, 2) as reader, Session(c, 1) as session:
             reader.execute("BEGIN; TABLE used")
             await_wait(c, session.start(command))
@@ -163,6 +162,53 @@ def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
                                 " UPDATE used SET n = 1 WHERE id = %d" % keys[node])
             reader.execute("COMMIT")
             equal(session.end(), "ok", command)
+
+
+@test
+def changes_that_affect_no_value_run_beside_readers_and_writers(c):
+    make(c, "CREATE TYPE hue AS ENUM ('red'); CREATE ROLE painter; CREATE SCHEMA studio;"
+            " CREATE DOMAIN liters AS int NOT NULL CONSTRAINT positive CHECK (VALUE > 0)")
+    keys = create(c, "paint", "n liters DEFAULT 1, h hue DEFAULT 'red'")
+    make(c, "CREATE STATISTICS mix ON n, h FROM paint")
+    write = "SET lock_timeout = '5s'; UPDATE paint SET n = n + 1, h = 'red' WHERE id = %d"
+    commands = ["ALTER TYPE hue OWNER TO painter"]
+    commands += ["ALTER DOMAIN liters " + change for change in (
+        "OWNER TO painter", "SET DEFAULT 1", "DROP DEFAULT", "DROP NOT NULL",
+        "RENAME CONSTRAINT positive TO some_paint", "DROP CONSTRAINT some_paint")]
+    commands += ["ALTER STATISTICS mix " + change for change in (
+        "SET STATISTICS 5", "OWNER TO painter", "RENAME TO blend")]
+    commands += ["ALTER STATISTICS blend SET SCHEMA studio", "DROP STATISTICS studio.blend"]
+    for command in commands:
+        with c.connect(2) as earlier, c.connect(1) as migration:
+            earlier.execute("BEGIN; TABLE paint; " + write % keys[2])
+            migration.execute("BEGIN; SET lock_timeout = '5s'; " + command)
+            for node in 1, 3:
+                c.execute(node, write % keys[node])
+            migration.execute("COMMIT")
+            earlier.execute(write % keys[2] + "; COMMIT")
+    equal(c.value(3, "SELECT sum(n - 1) FROM paint"), str(4 * len(commands)))
+
+
+@test
+def a_new_constraint_of_a_domain_excludes_only_writers(c):
+    make(c, "CREATE DOMAIN grams AS int")
+    keys = create(c, "flour", "n grams DEFAULT 1")
+    write = "UPDATE flour SET n = %s WHERE id = %d"
+    for change, value, code in (("ADD CHECK (VALUE > 0)", "0", "23514"),
+                                ("SET NOT NULL", "NULL", "23502")):
+        with Session(c, 1) as migration, Session(c, 2) as writer, c.connect(3) as reader:
+            reader.execute("BEGIN; SET lock_timeout = '5s'; TABLE flour")
+            writer.execute("BEGIN; " + write % (value, keys[3]))
+            await_wait(c, migration.start("ALTER DOMAIN grams " + change))
+            writer.execute("COMMIT")
+            equal(migration.end(), code)
+            writer.execute(write % (1, keys[3]))
+            migration.execute("BEGIN; ALTER DOMAIN grams " + change)
+            reader.execute("TABLE flour")
+            await_wait(c, writer.start(write % (value, keys[3])))
+            migration.execute("COMMIT")
+            equal(writer.end(), code)
+            reader.execute("TABLE flour; COMMIT")
 
 
 @long_test

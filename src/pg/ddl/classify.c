@@ -255,6 +255,20 @@ add_typed_tables(DdlCommand *c, Oid type)
 			add_inheritors(c, form.oid);
 }
 
+/* False if the command cannot invalidate a value that another transaction writes, or the key of a row that it has locked. */
+static bool
+affects_values(const Node *stmt, Oid type)
+{
+	if (IsA(stmt, AlterEnumStmt))
+		return ((const AlterEnumStmt *) stmt)->oldVal != NULL;
+	if (IsA(stmt, AlterDomainStmt))
+		return strchr("COV", ((const AlterDomainStmt *) stmt)->subtype) != NULL;	/* ADD, SET NOT NULL or VALIDATE */
+	if (IsA(stmt, RenameStmt))
+		return ((const RenameStmt *) stmt)->renameType != OBJECT_DOMCONSTRAINT;
+	/* PostgreSQL locks a composite type's relation, which the applier needs for the rows of the tables' writers. */
+	return !IsA(stmt, AlterOwnerStmt) || get_typtype(type) == TYPTYPE_COMPOSITE;
+}
+
 static void
 add_type(DdlCommand *c, List *names)
 {
@@ -269,7 +283,9 @@ add_type(DdlCommand *c, List *names)
 	ObjectAddressSet(address, TypeRelationId, type);
 	add_named(c, TypeRelationId, type);
 	found(c, ddl_object_scope(&address));
-	add_tables_with(c, type);
+	c->polite = true;
+	if (affects_values(c->stmt, type))
+		add_tables_with(c, type);
 }
 
 /* A command on existing objects: whom do they concern? */
@@ -924,6 +940,7 @@ classify_rename(DdlCommand *c)
 		by_found(c);
 		return;
 	}
+	c->polite = stmt->renameType == OBJECT_INDEX;
 	if (stmt->renameType == OBJECT_ATTRIBUTE)
 		add_typed_tables(c, get_rel_type_id(RangeVarGetRelid(stmt->relation, NoLock, true)));
 	classify_target(c, stmt->renameType, stmt->relation, stmt->object);
@@ -1005,8 +1022,6 @@ classify_alter_type(DdlCommand *c)
 			break;
 		case T_AlterEnumStmt:
 			add_type(c, ((AlterEnumStmt *) c->stmt)->typeName);
-			if (((AlterEnumStmt *) c->stmt)->oldVal == NULL)
-				c->relations = NIL; /* a new label means nothing to rows that are there, nor to their writers */
 			break;
 		case T_AlterTypeStmt:
 			add_type(c, ((AlterTypeStmt *) c->stmt)->typeName);
@@ -1299,7 +1314,7 @@ ddl_classify(DdlCommand *c)
 	c->retry_fresh = false;
 	c->relations = c->named = c->named_indexes = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
-	c->found_node = c->found_cluster = false;
+	c->found_node = c->found_cluster = c->polite = false;
 	for (int i = 0; i < lengthof(shapes); i++)
 		if (shapes[i].tag == nodeTag(c->stmt))
 		{

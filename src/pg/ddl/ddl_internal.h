@@ -35,6 +35,7 @@ typedef struct DdlCommand
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
 	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
 	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */
+	bool		polite;			/* it locks tables that PostgreSQL may not lock, so clients pass while it waits */
 	bool		concurrently;	/* DROP INDEX CONCURRENTLY */
 	bool		fills;			/* CREATE MATERIALIZED VIEW ... WITH DATA */
 	TupleDesc	columns;		/* of CREATE TABLE AS or CREATE MATERIALIZED VIEW, before planning */

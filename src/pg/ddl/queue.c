@@ -54,10 +54,32 @@ beside_writers(AlterTableStmt *stmt)
 	return AlterTableGetLockLevel(stmt->cmds) <= ShareUpdateExclusiveLock;
 }
 
+/* A statistics object affects only plans. */
+static bool
+is_on_statistics(const Node *stmt)
+{
+	switch (nodeTag(stmt))
+	{
+		case T_CreateStatsStmt:
+		case T_AlterStatsStmt:
+			return true;
+		case T_AlterObjectSchemaStmt:
+			return ((const AlterObjectSchemaStmt *) stmt)->objectType == OBJECT_STATISTIC_EXT;
+		case T_AlterOwnerStmt:
+			return ((const AlterOwnerStmt *) stmt)->objectType == OBJECT_STATISTIC_EXT;
+		case T_DropStmt:
+			return ((const DropStmt *) stmt)->removeType == OBJECT_STATISTIC_EXT;
+		case T_RenameStmt:
+			return ((const RenameStmt *) stmt)->renameType == OBJECT_STATISTIC_EXT;
+		default:
+			return false;
+	}
+}
+
 LOCKMODE
 ddl_lock_mode(Node *stmt)
 {
-	bool		beside = IsA(stmt, AlterTableStmt) ? beside_writers((AlterTableStmt *) stmt) : IsA(stmt, CommentStmt) || IsA(stmt, CreateStatsStmt);
+	bool		beside = IsA(stmt, AlterTableStmt) ? beside_writers((AlterTableStmt *) stmt) : IsA(stmt, CommentStmt) || is_on_statistics(stmt);
 
 	return beside ? ShareUpdateExclusiveLock : AccessExclusiveLock;
 }

@@ -197,6 +197,8 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 		case T_CreateTrigStmt:
 		case T_AlterSeqStmt:
 			return ShareRowExclusiveLock;
+		case T_AlterDomainStmt:
+			return ShareLock;
 		case T_RenameStmt:
 			return rename_mode((RenameStmt *) c->stmt, relid);
 		case T_RefreshMatViewStmt:
@@ -208,24 +210,11 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 
 /* ---- schema changes ---- */
 
-/* Whether PostgreSQL runs the command without blocking the readers of the related tables. */
-static bool postgres_allows_readers(const Node *stmt)
-{
-	ObjectType renamed =
-		IsA(stmt, RenameStmt) ? ((const RenameStmt *) stmt)->renameType : OBJECT_TABLE;
-
-	return IsA(stmt, AlterEnumStmt) || IsA(stmt, AlterDomainStmt) || IsA(stmt, AlterStatsStmt) ||
-		   (IsA(stmt, DropStmt) && ((const DropStmt *) stmt)->removeType == OBJECT_STATISTIC_EXT) ||
-		   renamed == OBJECT_INDEX || renamed == OBJECT_TYPE || renamed == OBJECT_DOMAIN ||
-		   renamed == OBJECT_DOMCONSTRAINT || renamed == OBJECT_STATISTIC_EXT;
-}
-
 static TableLockWait wait_of(const DdlCommand *c)
 {
 	if (IsA(c->stmt, CallStmt))
 		return TABLE_LOCK_UPGRADE;
-	if (c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted) ||
-		postgres_allows_readers(c->stmt))
+	if (c->polite || c->concurrently || OidIsValid(ddl_adopting) || OidIsValid(c->adopted))
 		return TABLE_LOCK_POLITE;
 	return TABLE_LOCK_QUEUE;
 }
@@ -239,6 +228,8 @@ static List *weakly_locked(const DdlCommand *c)
 
 	if (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_INDEX)
 		return NIL;
+	if (IsA(c->stmt, DropStmt) && cluster_runs_0_7())
+		return c->as_named;
 	if (named == NULL || named->classId != RelationRelationId ||
 		!list_member_oid(c->relations, named->objectId) || !cluster_runs_0_7())
 		return NIL;
