@@ -216,6 +216,22 @@ def a_canceled_call_leaves_the_moves_running(c):
 
 
 @test
+def a_group_serves_all_nodes_while_one_of_two_former_replicas_is_busy(c):
+    arrange(c)
+    with c.connect(1) as reader, c.connect(4) as admin:
+        reader.execute("BEGIN; SELECT count(*) FROM two")
+        admin.execute("SET statement_timeout = '2 s'")
+        fails("57014", admin.execute, "SELECT nodedb.move_replica(2, 1, 4)")
+        fails("57014", admin.execute, "SELECT nodedb.set_replication_factor(2)")
+        poll("the second release", lambda: len(replicas.holders(c, 2)) == 2)
+        for leader in 2, 3, 4:
+            c.execute(1, "SELECT nodedb.transfer_leadership(-1, $1)", leader)
+            for node in c:
+                c.execute(node, "UPDATE two SET v = v + 1; UPDATE three SET v = v + 1")
+    replicas.wait_settled(c)
+
+
+@test
 def a_call_that_waits_for_a_move_does_not_block_a_concurrent_reindex(c):
     arrange(c)
     with c.connect(1) as reader, c.connect(1) as admin, c.connect(1) as builder:

@@ -19,6 +19,7 @@ typedef struct Host
 {
 	ReplicaState states[GROUPS];
 	bool paused; /* it loads nothing */
+	bool busy;	 /* it drops nothing, as when a transaction uses the rows */
 	uint32_t loads;
 	uint32_t stale_drops;
 } Host;
@@ -56,7 +57,7 @@ static void run_host(NdNodeId id, NdGroupId group)
 	if (state != REPLICA_ABSENT && delivered > kit->nodes[id].applied[group])
 		kit->nodes[id].applied[group] = delivered;
 	node_applied_durable(node_of(id), group, kit->nodes[id].applied[group], 0);
-	if (state != REPLICA_ABSENT && (!view.rows_wanted || view.rows_stale))
+	if (state != REPLICA_ABSENT && !host->busy && (!view.rows_wanted || view.rows_stale))
 	{
 		host->stale_drops += view.rows_stale;
 		set_state(id, group, REPLICA_ABSENT);
@@ -349,6 +350,44 @@ static void all_replicas_can_move_at_once(void **state)
 	assert_three_voters_while_moving(PATIENCE);
 	assert_int_equal(node_pending_moves(node_of(1), NULL, 0), 0);
 	commit_at(targets[0], 2);
+}
+
+static void assert_all_know_a_leader(NdGroupId group)
+{
+	run_ticks(10 * KIT_ELECTION);
+	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+		if (node_of(id) != NULL)
+			assert_int_not_equal(view_of(id, group)->leader, 0);
+}
+
+static void a_released_node_finds_the_leader_while_another_keeps_its_rows(void **state)
+{
+	NdNodeId busy;
+	NdNodeId quick;
+
+	(void) state;
+	start_cluster(5, 2);
+	for (NdNodeId id = 1; id <= 5; id++)
+		hosts[id].busy = true;
+	assert_int_equal(request(1, (NodeChange){.kind = NODE_CHANGE_FACTOR, .number = 3}), ND_OK);
+	run_ticks(10 * KIT_ELECTION);
+	for (busy = 1; view_of(busy, 2)->rows_wanted; busy++)
+		assert_true(busy < 5);
+	for (quick = 5; view_of(quick, 2)->rows_wanted; quick--)
+		assert_true(quick > busy);
+	hosts[quick].busy = false;
+	WAIT_FOR(hosts[quick].states[2] == REPLICA_ABSENT);
+	assert_all_know_a_leader(2);
+	assert_int_equal(kit_role(kit, busy, 2, quick), RAFT_LEARNER);
+	kit_stop(kit, quick, true);
+	assert_all_know_a_leader(2);
+	start_node(quick);
+	assert_all_know_a_leader(2);
+	commit_at(quick, 2);
+	hosts[busy].busy = false;
+	finish_moves(1);
+	assert_int_equal(kit_status(kit, node_in(2, REPLICA_READY), 2)->n_replicas, 3);
+	assert_all_know_a_leader(2);
 }
 
 static void a_restart_drops_nothing(void **state)
@@ -1013,6 +1052,7 @@ int main(void)
 		TEST(an_entry_follows_the_snapshot_of_an_idle_group),
 		TEST(a_replaced_leader_waits_for_a_successor),
 		TEST(all_replicas_can_move_at_once),
+		TEST(a_released_node_finds_the_leader_while_another_keeps_its_rows),
 		TEST(a_restart_drops_nothing),
 		TEST(an_outcome_leaves_out_the_remote_parts),
 		TEST(a_replica_waits_for_the_other_groups),

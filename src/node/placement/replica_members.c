@@ -15,6 +15,9 @@
  *    that had both as voters would stop if their common zone failed, or if the target failed while it
  *    replaces a node that is down. A target that replaces the leader stays a learner until another
  *    voter leads.
+ * 6. Released replicas leave the configuration together, and are learners until then. The placement
+ *    forgets them together too. Until it does, a node expects the log and cannot otherwise reach the
+ *    leader, because nothing tells it that it has been removed.
  */
 #include <string.h>
 
@@ -240,6 +243,24 @@ static bool needs_entry_after_snapshot(const NodeGroup *g, const RaftStatus *s,
 		   node__reported_state(g, r->node) != REPLICA_READY;
 }
 
+static bool may_remove(const NodeGroup *g, const RaftMember *m, bool may_lose_voter)
+{
+	return m->node != g->node->config.self && !still_has_rows(g, m->node) &&
+		   (m->role != RAFT_VOTER || may_lose_voter);
+}
+
+/* Invariant 6. */
+static bool may_remove_all_released(const NodeGroup *g, const GroupPlacement *placed,
+									bool may_lose_voter)
+{
+	const RaftConfiguration *c = raft_configuration(g->raft);
+
+	for (const RaftMember *m = c->members; m < c->members + c->n; m++)
+		if (is_released(placement_find(placed, m->node)) && !may_remove(g, m, may_lose_voter))
+			return false;
+	return true;
+}
+
 /* Returns whether anything changes besides promotions, which may yet be postponed. */
 static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 							   const GroupPlacement *placed, RaftConfiguration *next)
@@ -250,6 +271,7 @@ static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 	bool changed = node__configuration_stamp(c) < stamp;
 	bool all_vote;
 	bool may_lose = may_lose_voters(g, s, placed, &all_vote);
+	bool removes_released = may_remove_all_released(g, placed, may_lose);
 
 	memset(next, 0, sizeof(*next));
 	for (uint32_t i = 0; i < placed->count; i++)
@@ -260,16 +282,17 @@ static bool plan_configuration(const NodeGroup *g, const RaftStatus *s,
 		bool is_other = r->node != n->config.self;
 		RaftRole role = m != NULL ? m->role : RAFT_LEARNER;
 
-		if (m == NULL && (!placed_is_wanted(r) || report == NULL || report->version < stamp))
-			continue;
-		if (is_released(r) && is_other && !still_has_rows(g, r->node) &&
-			(role != RAFT_VOTER || may_lose))
+		if (is_released(r) && removes_released)
 		{
-			changed = true;
+			changed |= m != NULL;
 			continue;
 		}
-		if (placed_is_wanted(r) && r->votes && is_ready_peer(g, s, r->node) &&
-			has_finished_joining(n, r->node))
+		if (m == NULL && (r->stage == PLACED_LEAVING || report == NULL || report->version < stamp))
+			continue;
+		if (is_released(r) && m != NULL && may_remove(g, m, may_lose))
+			role = RAFT_LEARNER;
+		else if (placed_is_wanted(r) && r->votes && is_ready_peer(g, s, r->node) &&
+				 has_finished_joining(n, r->node))
 			role = RAFT_VOTER;
 		else if (placed_is_wanted(r) && !r->votes && is_other && may_lose && all_vote)
 			role = RAFT_LEARNER;
