@@ -11,6 +11,7 @@ from postgres import BIN
 import cluster
 import pq
 import replicas
+from scenario import release, stop_applier, stopped
 
 setup(nodes=4, init_options="data_groups => 3",
       conf=["wal_level = logical", "nodedb.compare_rate = 1GB"])
@@ -229,6 +230,24 @@ def a_group_serves_all_nodes_while_one_of_two_former_replicas_is_busy(c):
             for node in c:
                 c.execute(node, "UPDATE two SET v = v + 1; UPDATE three SET v = v + 1")
     replicas.wait_settled(c)
+
+
+@test
+def a_returning_node_drops_its_old_rows_although_a_schema_change_has_locked_them(c):
+    arrange(c)
+    stop_applier(c, 2, "move-phase")
+    c.stop(2)
+    for group, target in (2, 4), (3, 1):
+        replicas.move(c, group, 2, target)
+    c.servers[2].start()
+    stopped(c, 2, "move-phase")
+    c.execute(1, "ALTER TABLE three ADD note text; ALTER TABLE three DROP note")
+    with c.connect(2, consistency="local") as session:
+        session.execute("ALTER SYSTEM RESET nodedb.stop_at")
+        session.execute("SELECT pg_reload_conf()")
+    poll("node 2 to be ready", lambda: release(c, 2, "move-phase") == 0 and c.value(
+        2, "SELECT ready FROM nodedb.ready()", consistency="local") == "t", 30)
+    equal(c.value(2, "SELECT count(*) FROM three"), "100")
 
 
 @test

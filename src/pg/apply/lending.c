@@ -111,6 +111,14 @@ bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag)
 	return tag->locktag_type == LOCKTAG_RELATION && admit_process(waiter, tag, MaxLockMode);
 }
 
+void lending_admit_mover(const LOCKTAG *tag)
+{
+	uint32 number = pg_atomic_read_u32(&move_shared->switcher);
+
+	if (number != 0 && pg_atomic_read_u32(&move_shared->switch_is_urgent))
+		(void) admit_process(&ProcGlobal->allProcs[number - 1], tag, MaxLockMode);
+}
+
 bool lending_is_queued(PGPROC *proc, const LOCKTAG *tag)
 {
 	const LOCK *lock = proc != NULL ? *(LOCK *volatile *) &proc->waitLock : NULL;

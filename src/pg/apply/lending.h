@@ -13,6 +13,12 @@
 /* For the guard: grants the lock that this process waits for, if only other waiters are in its way. */
 extern bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag);
 
+/*
+ * For the applier: shares its lock with a mover that must stop serving the table's rows, unless
+ * another process holds the table too.
+ */
+extern void lending_admit_mover(const LOCKTAG *tag);
+
 /* Whether the process, which may be NULL, waits for this lock. */
 extern bool lending_is_queued(PGPROC *proc, const LOCKTAG *tag);
 /* Whether some bulk applier is replaying a transaction. */

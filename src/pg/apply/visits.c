@@ -560,8 +560,8 @@ static bool admit_bulk_appliers(void)
 	return holds;
 }
 
-/* Returns when to look again, or -1. A branch that starts to wait cannot wake the applier. */
-static long admit_branches(void)
+/* Returns when to look again, or -1. A process that starts to wait cannot wake the applier. */
+static long admit_branches_and_mover(void)
 {
 	long sleep_ms = -1;
 
@@ -573,6 +573,8 @@ static long admit_branches(void)
 		PGPROC *branches[BRANCHES_MAX];
 		int count;
 
+		if (visit->locked || visit->pinned)
+			lending_admit_mover(&visit->tag);
 		if (!visit->locked)
 			continue;
 		count = visit_branches_find(visit->id, branches, BRANCHES_MAX);
@@ -680,7 +682,7 @@ static long serve_changes(void)
 long visits_serve(void)
 {
 	long sleep_ms = serve_changes();
-	long branch_ms = admit_branches();
+	long branch_ms = admit_branches_and_mover();
 
 	if (any_held)
 		lending_serve_borrowers(admit_bulk_appliers);

@@ -12,6 +12,8 @@
  * 4. The mover does not wait for transactions that can only be waiting for it. If no other replica
  *    can serve the group, it aborts them.
  * 5. Overlapping transactions cannot keep a group under-replicated for ever (moves__is_starved()).
+ * 6. An urgent switch shares the locks that the applier holds for other nodes. Those last until their
+ *    transaction is applied, which can need this group to be gone.
  */
 #include "moves_internal.h"
 
@@ -167,6 +169,7 @@ void locality_at_xact(XactEvent event)
 	if (!is_switcher || (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT))
 		return;
 	is_switcher = false;
+	pg_atomic_write_u32(&move_shared->switch_is_urgent, false);
 	(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
 }
 
@@ -233,6 +236,8 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 		foreach (cell, databases)
 			moves__run_task(lfirst_oid(cell), task);
 	}
+	is_switcher = true;
+	pg_atomic_write_u32(&move_shared->switch_is_urgent, urgent);
 	lock_tables(task, list_all_tables(task, &marked_count),
 				urgent && !lets_readers_finish()
 					? "This node's replica of the table is out of date."

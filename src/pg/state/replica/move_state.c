@@ -62,6 +62,7 @@ void move_shmem_init(void *at, bool found)
 	pg_atomic_init_u32(&s->loading_groups, 0);
 	pg_atomic_init_u32(&s->schema_changes, 0);
 	pg_atomic_init_u32(&s->switcher, 0);
+	pg_atomic_init_u32(&s->switch_is_urgent, 0);
 	pg_atomic_init_u32(&s->evictor, 0);
 	pg_atomic_init_u64(&s->evict_at_ms, 0);
 	pg_atomic_init_u64(&s->too_little_bytes, 0);

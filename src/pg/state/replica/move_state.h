@@ -103,8 +103,9 @@ typedef struct MoveShared
 	pg_atomic_uint32 loading_groups; /* how many are in MOVE_LOADING */
 	pg_atomic_uint32 schema_changes; /* counts the calls of held_rows_begin_schema_change() */
 	pg_atomic_uint32 switcher; /* PGPROC number + 1 of a mover whose locks an applier may share */
-	pg_atomic_uint32 evictor;  /* mover, like the next: see eviction_begin(); a PGPROC number */
-	pg_atomic_uint64 evict_at_ms;	   /* a monotonic_ms(); 0: never */
+	pg_atomic_uint32 switch_is_urgent; /* that mover may share the applier's locks too */
+	pg_atomic_uint32 evictor;	  /* mover, like the next: see eviction_begin(); a PGPROC number */
+	pg_atomic_uint64 evict_at_ms; /* a monotonic_ms(); 0: never */
 	pg_atomic_uint64 too_little_bytes; /* mover: see automatic_moves_note_too_little() */
 	Latch *waiter;					   /* the process that waits for the raft worker */
 	MoveJournal journal;
