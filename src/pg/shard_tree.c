@@ -68,6 +68,15 @@ Oid shard_tree_parent(Oid relid)
 	return parent;
 }
 
+Oid shard_tree_root(Oid relid)
+{
+	Oid parent;
+
+	while (OidIsValid(parent = shard_tree_parent(relid)))
+		relid = parent;
+	return relid;
+}
+
 /* Returns NULL unless the name of the partition ends in its remainder. */
 static PartitionBoundSpec *bound_of_shard(Oid partition)
 {

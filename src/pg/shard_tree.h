@@ -55,6 +55,8 @@ static inline bool shard_tree_is_supported(void)
 
 /* The table or index of which this one is a partition, or InvalidOid. */
 extern Oid shard_tree_parent(Oid relid);
+/* The topmost such parent, or else the relation itself. */
+extern Oid shard_tree_root(Oid relid);
 extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
 /* This is cached, so it can be called for each row. */

@@ -11,6 +11,7 @@
  *             index-looked       ... and the early look for duplicates, of a unique one, is over
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
+ *             split-planned      split_group() has chosen the tables, and has not locked them yet
  *             split-added        split_group() has its locks and the new group, and has given it no table yet
  *             snapshot-taken     a cluster snapshot is taken and applied here, but not materialized
  *             lock-again         a table lock request was given up, and is about to be made again

@@ -189,6 +189,19 @@ def it_waits_for_a_transaction_without_blocking_it_and_changes_nothing_if_cancel
     check_answers(c)
 
 
+@test
+def the_shards_can_be_replaced_before_it_has_locked_them(c):
+    arrange(c, 4)
+    with Session(c, 3, "SET nodedb.stop_at = 'split-planned'") as caller:
+        stopped(c, 3, "split-planned", caller.start("SELECT nodedb.split_group(2)").pid)
+        make(c, "DROP TABLE sale, tenant; " + SCHEMA.format("nodedb") + ";" + ROWS,
+             "CALL nodedb.shard_table('tenant', 'id', '{2,2}')")
+        poll("the split", lambda: not release(c, 3, "split-planned") and not caller.busy(), SECONDS)
+        equal(caller.end(), "ok")
+    equal(len(shards_of(c, "tenant", 2)), 1)
+    check_answers(c)
+
+
 @long_test
 def an_older_snapshot_sees_its_rows_or_fails(c):
     arrange(c, 4)

@@ -25,6 +25,7 @@
 #include "state/replica/replica_status.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "shard_tree.h"
 #include "shards/queue.h"
 #include "state/worker/background.h"
 #include "stop_event.h"
@@ -33,7 +34,6 @@
 #include "util/subtransaction.h"
 
 #include "access/xact.h"
-#include "catalog/partition.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "storage/proc.h"
@@ -95,8 +95,7 @@ static List *list_locks(const Attempt *attempt)
 
 	foreach (cell, attempt->plan.moved)
 		if (get_rel_relispartition(lfirst_oid(cell)))
-			relids = list_append_unique_oid(relids,
-											llast_oid(get_partition_ancestors(lfirst_oid(cell))));
+			relids = list_append_unique_oid(relids, shard_tree_root(lfirst_oid(cell)));
 	relids = list_concat(relids, attempt->plan.moved);
 	/* Beginning with the busy ones converges on the order in which the application locks them. */
 	foreach (cell, attempt->busy)
@@ -157,6 +156,7 @@ static SplitPlan plan_and_lock(NdGroupId group)
 		shard_queue_await();
 		attempt.plan = split_plan_make(group);
 		replica_moves_await(0);
+		STOP_EVENT("split-planned");
 		if (attempt.timeouts.began == 0)
 			attempt.timeouts = lock_attempts_begin();
 		if (!subtransaction_try(run_attempt, is_retried, &attempt))

@@ -7,6 +7,7 @@
 #include "dependents.h"
 
 #include "scope.h"
+#include "shard_tree.h"
 #include "util/catalog_scan.h"
 #include "util/hash_table.h"
 
@@ -99,7 +100,7 @@ List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior behavior
 	for (int i = 0; i < list_length(walk.queue); i++)
 	{
 		const ObjectAddress *next = list_nth(walk.queue, i);
-		Oid parent = is_partition(next) ? get_partition_parent(next->objectId, true) : InvalidOid;
+		Oid parent = is_partition(next) ? shard_tree_parent(next->objectId) : InvalidOid;
 
 		relids = add_replicated(relids, parent);
 		/* Dropping a statistics object blocks neither readers nor writers. */

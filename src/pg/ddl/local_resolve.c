@@ -19,6 +19,7 @@
  * 2. These changes are made in the command's transaction, so both commit or neither does.
  */
 #include "ddl_internal.h"
+#include "shard_tree.h"
 #include "util/catalog_scan.h"
 #include "util/relation_name.h"
 #include "util/rights.h"
@@ -27,7 +28,6 @@
 #include "catalog/catalog.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
-#include "catalog/partition.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_constraint.h"
@@ -127,11 +127,6 @@ static void drop_object(const ObjectAddress *object)
 }
 
 /* Return the root of the partition tree, where columns must be altered. */
-static Oid partition_root(Oid relid)
-{
-	return get_rel_relispartition(relid) ? llast_oid(get_partition_ancestors(relid)) : relid;
-}
-
 /* Run as the owner, because PostgreSQL reevaluates the owner's index and check expressions. */
 static void alter_as(Oid owner, const char *command)
 {
@@ -201,7 +196,7 @@ static void resolve_conflict(const ObjectAddress *object)
 		drop_object(object);
 	else if (object->objectSubId > 0 &&
 			 (column = get_attname(object->objectId, object->objectSubId, true)) != NULL)
-		convert_column_to_text(partition_root(object->objectId), column);
+		convert_column_to_text(shard_tree_root(object->objectId), column);
 	else if (is_of_a_type(object->objectId))
 		dissociate_from_type(object->objectId);
 }

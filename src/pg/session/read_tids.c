@@ -68,13 +68,6 @@ typedef struct TidUse
 	bool has_remote_table;
 } TidUse;
 
-static Oid root_of(Oid relid)
-{
-	List *ancestors = get_rel_relispartition(relid) ? get_partition_ancestors(relid) : NIL;
-
-	return ancestors != NIL ? llast_oid(ancestors) : relid;
-}
-
 /* ---- the plan ---- */
 
 static bool names_column(const pg_wanted_rights *table, AttrNumber column)
@@ -93,7 +86,7 @@ static List *list_named_roots(const PlannedStmt *plan)
 
 		if (table->relid >= FirstNormalObjectId &&
 			names_column(table, SelfItemPointerAttributeNumber))
-			roots = list_append_unique_oid(roots, root_of(table->relid));
+			roots = list_append_unique_oid(roots, shard_tree_root(table->relid));
 	}
 	return roots;
 }
@@ -102,10 +95,10 @@ static void add_table(TidUse *use, Oid relid)
 {
 	ShardIdentity shard = shard_tree_identify(relid);
 
-	if (!tid_marks_apply_to(relid) || !list_member_oid(use->named_roots, root_of(relid)))
+	if (!tid_marks_apply_to(relid) || !list_member_oid(use->named_roots, shard_tree_root(relid)))
 		return;
 	use->tables = list_append_unique_oid(use->tables, relid);
-	use->roots = list_append_unique_oid(use->roots, root_of(relid));
+	use->roots = list_append_unique_oid(use->roots, shard_tree_root(relid));
 	use->has_remote_table |= replicas_group_is_remote(placement_group(relid));
 	if (OidIsValid(shard.table) && shard_tid_is_enabled())
 	{

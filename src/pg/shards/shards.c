@@ -372,7 +372,7 @@ check_names(const Sharding *p)
 		char	   *name = shard_name(p->relid, i);
 		Oid			there = get_relname_relid(name, schema);
 
-		if (OidIsValid(there) && !(get_rel_relispartition(there) && get_partition_parent(there, true) == p->relid))
+		if (OidIsValid(there) && shard_tree_parent(there) != p->relid)
 			ereport(ERROR,
 					(errcode(ERRCODE_DUPLICATE_TABLE),
 					 errmsg("relation \"%s\" already exists", name),

@@ -9,6 +9,7 @@
 #include "layout.h"
 #include "online.h"
 
+#include "shard_tree.h"
 #include "stop_event.h"
 #include "util/process_mode.h"
 
@@ -158,7 +159,7 @@ ddl_shards_give_way(List *relids)
 	relid = shards_shared->pid != 0 && shards_shared->phase <= SHARDS_READY ? shards_shared->relid : InvalidOid;
 	SpinLockRelease(&shards_shared->lock);
 	foreach(lc, relids)
-		if (OidIsValid(relid) && (lfirst_oid(lc) == relid || (get_rel_relispartition(lfirst_oid(lc)) && get_partition_parent(lfirst_oid(lc), true) == relid)))
+		if (OidIsValid(relid) && (lfirst_oid(lc) == relid || shard_tree_parent(lfirst_oid(lc)) == relid))
 		{
 			SpinLockAcquire(&shards_shared->lock);
 			if (shards_shared->pid != 0 && shards_shared->relid == relid)

@@ -11,9 +11,9 @@
 #include "moves_internal.h"
 #include "ddl/place_schema.h"
 #include "scale/remote/group_sizes.h"
+#include "shard_tree.h"
 #include "util/catalog_scan.h"
 
-#include "catalog/partition.h"
 #include "catalog/pg_constraint.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -55,7 +55,7 @@ static void find_shard_number(SplitTable *table)
 	const PartitionBoundSpec *bound;
 
 	for (Oid relid = table->relid; (bound = read_bound(relid)) != NULL;
-		 relid = get_partition_parent(relid, true))
+		 relid = shard_tree_parent(relid))
 		if (bound->strategy == PARTITION_STRATEGY_HASH)
 		{
 			table->modulus = bound->modulus;
