@@ -295,7 +295,7 @@ static bool lacks_majority(const NodeGroup *g)
 		const PlacedReplica *replica =
 			placed != NULL ? placement_find(placed, all.replicas[i].node) : NULL;
 
-		if (replica != NULL && !replica->votes)
+		if ((replica != NULL && !replica->votes) || all.replicas[i].retired)
 			continue;
 		/* A node that has been away since this one started has reported no state. */
 		if (all.replicas[i].connected && all.replicas[i].state != REPLICA_READY)

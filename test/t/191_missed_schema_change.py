@@ -4,7 +4,7 @@ that group only if the commit is a schema change.
 
 Group 2 is on nodes 1 to 3. Five nodes are needed, so that the cluster keeps its majority.
 """
-from harness import Error, equal, long_test, main, poll, setup
+from harness import Error, equal, fails, long_test, main, poll, setup
 import replicas
 from scenario import SECONDS, make, metric
 
@@ -49,6 +49,28 @@ def node_serves_without_the_group_if_it_has_missed_only_rows(c):
     c.wait_ready()
     replicas.wait_settled(c)
     equal(c.value(1, "SELECT id FROM there"), "2")
+
+
+@long_test
+def a_replaced_replica_does_not_count_toward_the_majority(c):
+    replicas.place(c, 2, [1, 2, 3])
+    make(c, "CREATE TABLE held (id int)", "SELECT nodedb.place_table('held', 2)")
+    with c.connect(1) as reader, c.connect(3) as admin:
+        reader.execute("BEGIN; TABLE held")  # keeps both former replicas in the placement
+        admin.execute("SET statement_timeout = '2 s'")
+        c.kill(2)
+        for source, target in (1, 4), (2, 5):
+            fails("57014", admin.execute, "SELECT nodedb.move_replica(2, $1, $2)", source, target)
+            poll("the new replica", lambda: replicas.states(c, 3)[2, target] == "ready", SECONDS)
+        poll("node 5 to lead", lambda: c.execute(
+            3, "SELECT nodedb.transfer_leadership(2, 5)"), SECONDS)  # only a voter can
+        c.kill(4)
+        c.execute(3, "CREATE TABLE made_without_two (id int); INSERT INTO held VALUES (1)")
+        equal(metric(c, 3, "nodedb_unavailable_groups"), 0)
+    c.start(2)
+    c.start(4)
+    c.wait_ready()
+    replicas.wait_settled(c)
 
 
 @long_test

@@ -686,6 +686,20 @@ bool node_is_partial(const Node *n)
 	return n->replicas->partial;
 }
 
+static bool is_retired(const NodeGroup *g, NdNodeId node)
+{
+	const GroupPlacement *placed = node__placement(g);
+	const PlacedReplica *r = placed != NULL ? placement_find(placed, node) : NULL;
+	NdNodeId voters[RAFT_MEMBERS_MAX];
+
+	if (r == NULL || r->stage != PLACED_RELEASED)
+		return false;
+	for (uint32_t i = node__group_voters(g, voters); i-- > 0;)
+		if (voters[i] == node)
+			return false;
+	return true;
+}
+
 static void add_replica(const NodeGroup *g, NdNodeId node, bool wanted, NodeGroupReplicas *out)
 {
 	const Node *n = g->node;
@@ -693,7 +707,8 @@ static void add_replica(const NodeGroup *g, NdNodeId node, bool wanted, NodeGrou
 
 	if (wanted || state != REPLICA_ABSENT)
 		out->replicas[out->count++] =
-			(NodeReplica){node, state, wanted, node == n->config.self || node__connected(n, node)};
+			(NodeReplica){node, state, wanted, node == n->config.self || node__connected(n, node),
+						  is_retired(g, node)};
 }
 
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out)

@@ -23,7 +23,13 @@ typedef struct NodeReplica
 	ReplicaState state; /* as that node last reported it */
 	bool wanted;		/* the placement names this node */
 	bool connected;
+	bool retired; /* it is released and has lost its vote, so the group does not depend on it */
 } NodeReplica;
+
+static inline bool node_replica_counts_toward_majority(const NodeReplica *replica)
+{
+	return replica->state == REPLICA_READY && !replica->retired;
+}
 
 /* One data group as this node sees it, whether or not it has a replica. */
 typedef struct NodeGroupReplicas

@@ -169,7 +169,7 @@ static bool has_replica(const NodeGroupReplicas *replicas, NdNodeId node)
 {
 	for (uint32 i = 0; i < replicas->count; i++)
 		if (replicas->replicas[i].node == node)
-			return replicas->replicas[i].state == REPLICA_READY;
+			return node_replica_counts_toward_majority(&replicas->replicas[i]);
 	return false;
 }
 

@@ -198,8 +198,8 @@ static bool replicas_lack_space(NdGroupId group, IsFull is_full, const WireHealt
 	replicas_get(group, &all);
 	for (const NodeReplica *replica = all.replicas; replica < all.replicas + all.count; replica++)
 	{
-		ready += replica->state == REPLICA_READY;
-		full += replica->state == REPLICA_READY && is_full(replica->node, own);
+		ready += node_replica_counts_toward_majority(replica);
+		full += node_replica_counts_toward_majority(replica) && is_full(replica->node, own);
 	}
 	return full > 0 && 2 * full >= ready;
 }

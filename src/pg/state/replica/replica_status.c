@@ -82,7 +82,7 @@ ReplicaCounts replica_status_count(NdGroupId group)
 		const NodeMember *member = replica_status_member(replica->node);
 		ReplicaCounts *counts = member != NULL && member->keep_all_data ? &extra : &regular;
 
-		if (replica->state != REPLICA_READY)
+		if (!node_replica_counts_toward_majority(replica))
 			continue;
 		counts->ready++;
 		counts->connected += replica->connected;
