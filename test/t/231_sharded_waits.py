@@ -153,7 +153,8 @@ def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
             " CREATE SCHEMA moods")
     for command in ("ALTER INDEX used_n RENAME TO used_by_n", "ALTER DOMAIN amount RENAME TO sum",
                     "ALTER TYPE mood RENAME VALUE 'low' TO 'sad'", "ALTER TYPE mood RENAME TO tone",
-                    "ALTER TYPE tone SET SCHEMA moods"):
+                    "ALTER TYPE tone SET SCHEMA moods",
+                    "ALTER SCHEMA public RENAME TO open; ALTER SCHEMA open RENAME TO public"):
         with Session(c, 2) as reader, Session(c, 1) as session:
             reader.execute("BEGIN; TABLE used")
             await_wait(c, session.start(command))

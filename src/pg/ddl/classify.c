@@ -925,6 +925,7 @@ classify_rename(DdlCommand *c)
 	RenameStmt *stmt = castNode(RenameStmt, c->stmt);
 	Oid			schema;
 
+	c->polite = stmt->renameType == OBJECT_INDEX || stmt->renameType == OBJECT_SCHEMA;
 	if (stmt->renameType == OBJECT_SCHEMA)
 	{
 		/* here, unlike elsewhere, the name stands in subname */
@@ -940,7 +941,6 @@ classify_rename(DdlCommand *c)
 		by_found(c);
 		return;
 	}
-	c->polite = stmt->renameType == OBJECT_INDEX;
 	if (stmt->renameType == OBJECT_ATTRIBUTE)
 		add_typed_tables(c, get_rel_type_id(RangeVarGetRelid(stmt->relation, NoLock, true)));
 	classify_target(c, stmt->renameType, stmt->relation, stmt->object);
