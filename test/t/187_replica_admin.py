@@ -256,7 +256,7 @@ def a_call_that_waits_for_a_move_does_not_block_a_concurrent_reindex(c):
     with c.connect(1) as reader, c.connect(1) as admin, c.connect(1) as builder:
         reader.execute("BEGIN; SELECT count(*) FROM two")
         admin.send("SELECT nodedb.move_replica(2, 1, 4)")
-        poll("the move", lambda: "waiting for transactions" in (c.value(
+        poll("the move", lambda: "tables (process %d)" % reader.pid in (c.value(
             3, "SELECT progress FROM nodedb.replicas WHERE (group_id, node_id) = (2, 1)") or ""))
         c.execute(1, "CREATE TABLE indexed (id int PRIMARY KEY)")
         builder.execute("SET lock_timeout = '20s'")

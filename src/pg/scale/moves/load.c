@@ -375,7 +375,7 @@ static uint64 lock_and_describe(TableLoad *load)
 	uint64 names;
 
 	if (rel == NULL || !moves__try_lock(&gate, ExclusiveLock, load->task->lock_wait_ms))
-		moves__raise_busy();
+		moves__raise_busy(NULL);
 	names = hash_names(load->relid);
 	load->schema = get_namespace_name(RelationGetNamespace(rel));
 	load->name = pstrdup(RelationGetRelationName(rel));

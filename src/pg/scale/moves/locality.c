@@ -194,7 +194,7 @@ static void lock_tables(const MoveTask *task, const List *tags, const char *abor
 											   (int) Max(1, Min(wait_ms, left_ms))))
 			continue;
 		remember_busy_table(lfirst(cell));
-		moves__raise_busy();
+		moves__raise_busy(lfirst(cell));
 	}
 	STOP_EVENT("move-switch");
 }
@@ -226,7 +226,7 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 
 	/* A schema change may itself be waiting until the driver learns that the rows are gone. */
 	if (!close_schema_gate(task->lock_wait_ms) && !urgent)
-		moves__raise_busy();
+		moves__raise_busy(NULL);
 	if (phase == MOVE_LOADING)
 	{
 		List *databases = databases_list();
@@ -278,7 +278,7 @@ bool moves__make_local(MoveTask *task)
 	List *tags;
 
 	if (!close_schema_gate(task->lock_wait_ms))
-		moves__raise_busy();
+		moves__raise_busy(NULL);
 	tags = list_all_tables(task, &marked_count);
 	if (marked_count < (uint32) list_length(tags))
 		return false;

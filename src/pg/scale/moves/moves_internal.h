@@ -59,8 +59,8 @@ extern void moves__unmark_tables(MoveTask *task);
 extern bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms);
 /* The same for a table in ACCESS EXCLUSIVE mode. It aborts the holders that do not finish soon. */
 extern bool moves__force_lock(const LOCKTAG *tag);
-/* Raises the error that the step must be repeated because of a lock. */
-pg_noreturn extern void moves__raise_busy(void);
+/* Raises the error that the step must be repeated because of a lock. `table` may be NULL. */
+pg_noreturn extern void moves__raise_busy(const LOCKTAG *table);
 /* Record that the group's tables show its log up to its watermark, even if no ticket did that. */
 extern void moves__record_watermark(NdGroupId group, uint64 watermark);
 /* Record the voided entries up to there as skipped, because the loaded rows do not show them. */

@@ -32,6 +32,7 @@
 #include "storage/ipc.h"
 #include "storage/lmgr.h"
 #include "storage/predicate.h"
+#include "storage/sinvaladt.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
@@ -104,10 +105,16 @@ bool moves__force_lock(const LOCKTAG *tag)
 	return is_locked;
 }
 
-void moves__raise_busy(void)
+void moves__raise_busy(const LOCKTAG *table)
 {
+	const VirtualTransactionId *holders =
+		table != NULL ? GetLockConflicts(table, AccessExclusiveLock, NULL) : NULL;
+	const PGPROC *holder =
+		holders != NULL && VirtualTransactionIdIsValid(*holders) ? pg_holder_of(holders) : NULL;
+
 	ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-					errmsg("waiting for transactions that use the group's tables")));
+					errmsg("waiting for transactions that use the group's tables%s",
+						   holder != NULL ? psprintf(" (process %d)", holder->pid) : "")));
 }
 
 /* ---- the group's tables ---- */
@@ -285,7 +292,7 @@ bool moves__empty_table(const MoveTask *task, Oid relid)
 
 		SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
 		if (!moves__force_lock(&tag))
-			moves__raise_busy();
+			moves__raise_busy(&tag);
 	}
 	rel = try_table_open(relid, AccessExclusiveLock);
 	if (rel == NULL)
