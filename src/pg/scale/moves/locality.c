@@ -220,6 +220,14 @@ static bool lets_readers_finish(void)
 		   !TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_commit_timeout);
 }
 
+static bool is_blocking(NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	replicas_get(group, &all);
+	return all.rows_blocking;
+}
+
 void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 {
 	uint32 marked_count;
@@ -242,6 +250,9 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 				urgent && !lets_readers_finish()
 					? "This node's replica of the table is out of date."
 					: NULL);
+	/* The group may have returned or been recovered meanwhile. Coming back would abort its users. */
+	if (phase == MOVE_LOADING && !is_blocking(task->group))
+		moves__raise_busy(NULL);
 	whole_node_drop_slots(task->group);
 	move_state_store(task->group, phase, task->attempt);
 	CacheInvalidateRelcacheAll();
