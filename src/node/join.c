@@ -17,6 +17,7 @@
 #include "zones.h"
 #include "witness.h"
 #include "node/recovery/recovery_internal.h"
+#include "routes_internal.h"
 
 NdStatus node__take_meta(Node *n, const RaftEntry *e)
 {
@@ -225,6 +226,15 @@ static bool has_begun(const Node *n, NdNodeId id)
 	return false;
 }
 
+/* A group without a leader could never copy the replica, so the joining server should not wait for it. */
+static bool is_handing_over_replicas(const Node *n, NdNodeId node)
+{
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (node__placement(n->groups[i]) != NULL && node__is_placed(n->groups[i], node) && !node__reaches_leader(n->groups[i]))
+			return false;
+	return node__has_replicas(n, node);
+}
+
 /*
  * A dead member's name or address is wanted by the node that takes its place: it has to go first.
  * ND_BUSY: it goes.
@@ -237,6 +247,11 @@ static NdStatus make_way(Node *n, const WireMember *w, WireJoinAnswer *a)
 	{
 		a->kind = WIRE_JOIN_REFUSED;
 		snprintf(a->text, sizeof(a->text), "node %u, which this server is to replace, is still running with the same name or address; use a different one, or stop that node", w->node);
+		return ND_OK;
+	}
+	if (w->leaving && is_handing_over_replicas(n, w->node))
+	{
+		a->kind = WIRE_JOIN_LATER;
 		return ND_OK;
 	}
 	if (!w->leaving)

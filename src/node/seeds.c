@@ -8,7 +8,7 @@
  * 1. Each address has at most one request in flight.
  * 2. The search ends early only if every seed has refused or has failed repeatedly, or if the leader
  *    has refused. One wrong address in the list therefore does not prevent the join.
- * 3. The search ends after SEEDS_TOTAL_MS at the latest.
+ * 3. The search ends SEEDS_TOTAL_MS after it began, or after the leader last asked it to wait.
  */
 #include "seeds.h"
 
@@ -95,12 +95,12 @@ SeedsState seeds_state(const Seeds *s)
 		return SEEDS_REFUSED;
 	if (!s->found_cluster && refused + dead == s->listed_count)
 		return refused > 0 ? SEEDS_REFUSED : SEEDS_UNREACHABLE;
-	return s->now_ms >= SEEDS_TOTAL_MS ? SEEDS_TIMED_OUT : SEEDS_TRYING;
+	return s->now_ms - s->deferred_ms >= SEEDS_TOTAL_MS ? SEEDS_TIMED_OUT : SEEDS_TRYING;
 }
 
 Seed *seeds_next(Seeds *s)
 {
-	if (s->now_ms > SEEDS_TOTAL_MS - SEEDS_QUIET_MS)
+	if (s->now_ms - s->deferred_ms > SEEDS_TOTAL_MS - SEEDS_QUIET_MS)
 		return NULL;
 	for (uint32_t i = 0; i < s->count; i++)
 	{
@@ -170,8 +170,13 @@ bool seeds_take_answer(Seeds *s, Seed *seed, bool ok, const uint8_t *data, size_
 		count_failure(s, seed, data, len);
 	else if (wire_decode_join_answer(data, len, answer) != ND_OK)
 		seeds_failed(s, seed, "the response is malformed");
-	else if (answer->kind == WIRE_JOIN_ELSEWHERE || answer->kind == WIRE_JOIN_LATER)
-		note_undecided(s, seed, answer->kind == WIRE_JOIN_ELSEWHERE ? answer->leader_address : "");
+	else if (answer->kind == WIRE_JOIN_ELSEWHERE)
+		note_undecided(s, seed, answer->leader_address);
+	else if (answer->kind == WIRE_JOIN_LATER)
+	{
+		note_undecided(s, seed, "");
+		s->deferred_ms = s->now_ms;
+	}
 	else
 		return true;
 	return false;

@@ -34,6 +34,7 @@ typedef struct Seeds
 	const Seed *leader; /* of group 0, as last named by a seed, or NULL */
 	bool found_cluster; /* some address belongs to a node of the cluster */
 	uint64_t now_ms;
+	uint64_t deferred_ms; /* when the leader last answered WIRE_JOIN_LATER, or 0 */
 	uint64_t last_request_id;
 } Seeds;
 

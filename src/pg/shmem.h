@@ -222,6 +222,7 @@ typedef struct NodedbCommand
 	char		token[256];		/* JOIN; INIT, ADOPT, CHANGE: the secret of a new one, or empty for a random one */
 	char		traits[WIRE_TRAITS_MAX];	/* INIT, JOIN: this server's (node_properties.h) */
 	bool		witness;		/* JOIN */
+	volatile bool is_deferred;	/* JOIN, raft worker: the cluster first copies the replaced node's replicas */
 	/* answer */
 	pg_atomic_uint32 done;
 	NdStatus	status;

@@ -2,7 +2,7 @@
 """A joining node replaces a member only if that member is out of service."""
 from harness import Cluster, equal, fails, long_test, main, poll, setup
 import replicas
-from scenario import local, make, release, stopped
+from scenario import SECONDS, Session, local, make, release, stopped
 
 setup(nodes=3)
 
@@ -63,6 +63,32 @@ def the_last_replica_of_a_group_is_not_given_up(_: Cluster) -> None:
         c.start(3)
         equal(poll("the row", lambda: c.value(1, "TABLE t")), "7")
         equal(members(c), [1, 2, 3])
+
+
+@long_test
+def a_namesake_waits_for_as_long_as_the_replicas_are_copied(_: Cluster) -> None:
+    with Cluster(nodes=4, factor=3, init_options="data_groups => 2",
+                 conf=["nodedb.auto_rebalance = off"]) as c:
+        replicas.place(c, 2, [1, 2, 4])
+        make(c, "CREATE TABLE t AS SELECT 7 AS id", "SELECT nodedb.place_table('t', 2)")
+        new = c.new_server()
+        c.kill(4)
+        c.servers.pop(4).discard()
+        poll("its absence", lambda: local(
+            c, c.leader(0), "SELECT connected FROM nodedb.nodes WHERE node_id = 4") == "f")
+        with c.connect(3) as reader, Session(c, new) as joiner:
+            reader.execute("BEGIN; TABLE t")  # node 3 cannot finish its new replica
+            joiner.start("SELECT nodedb.join_cluster('127.0.0.1:%d', '%s', name => 'node4',"
+                         " replaces => 4)" % (c.servers[1].listen, c.token))
+            poll("the usual time limit to pass", lambda: not joiner.busy() or c.execute(
+                3, "SELECT FROM pg_stat_activity WHERE pid = $1"
+                " AND clock_timestamp() - xact_start > '35 s'", reader.pid), SECONDS)
+            reader.execute("COMMIT")
+            equal(joiner.end(), "ok")
+            assert "replicas of node 4" in str(joiner.connection.notices)
+        equal(members(c), [1, 2, 3, new])
+        equal(poll("the row", lambda: c.value(new, "TABLE t")), "7")
+        c.execute(1, "SELECT nodedb.rename_node($1, $2)", new, "node%d" % new)
 
 
 main()

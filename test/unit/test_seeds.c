@@ -170,6 +170,27 @@ static void test_cluster_without_a_leader_gets_more_time(void **state)
 	assert_int_equal(s.now_ms, SEEDS_TOTAL_MS);
 }
 
+static void test_search_lasts_while_the_leader_defers_it(void **state)
+{
+	static WireJoinAnswer answer = {.kind = WIRE_JOIN_LATER};
+	NdBuf later;
+	Seeds s;
+
+	(void) state;
+	nd_buf_init(&later);
+	assert_int_equal(wire_encode_join_answer(&answer, &later), ND_OK);
+	assert_true(seeds_init(&s, "a", why));
+	while (s.now_ms < 3 * (uint64_t) SEEDS_TOTAL_MS)
+	{
+		seeds_tick(&s, SEEDS_TOTAL_MS / 2);
+		assert_int_equal(seeds_state(&s), SEEDS_TRYING);
+		assert_false(seeds_take_answer(&s, seeds_next(&s), true, later.data, later.len, &answer));
+	}
+	seeds_tick(&s, SEEDS_TOTAL_MS);
+	assert_int_equal(seeds_state(&s), SEEDS_TIMED_OUT);
+	nd_buf_free(&later);
+}
+
 static void test_no_request_outlives_the_search(void **state)
 {
 	Seeds s;
@@ -213,6 +234,7 @@ int main(void)
 		cmocka_unit_test(test_leader_gets_one_request_at_a_time),
 		cmocka_unit_test(test_dead_seeds_end_the_search_early),
 		cmocka_unit_test(test_cluster_without_a_leader_gets_more_time),
+		cmocka_unit_test(test_search_lasts_while_the_leader_defers_it),
 		cmocka_unit_test(test_no_request_outlives_the_search),
 		cmocka_unit_test(test_refusals),
 	};

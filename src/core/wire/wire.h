@@ -348,7 +348,7 @@ typedef enum WireJoinKind
 	WIRE_JOIN_ACCEPTED = 0,
 	WIRE_JOIN_REFUSED = 1,		/* text says why; asking again does not help */
 	WIRE_JOIN_ELSEWHERE = 2,	/* ask at leader_address; empty: no leader now, ask again */
-	WIRE_JOIN_LATER = 3			/* in progress: ask again */
+	WIRE_JOIN_LATER = 3			/* the replaced node's replicas are being copied: ask again */
 } WireJoinKind;
 
 typedef struct WireJoinAnswer

@@ -101,6 +101,7 @@ NodedbCommand *command_begin(void)
 				 errhint("Try again in 30 seconds.")));
 	pg_atomic_write_u32(&c->done, 0);
 	c->detail[0] = '\0';
+	c->is_deferred = false;
 	strlcpy(c->token, assembler_token_secret(), sizeof(c->token));
 	c->pid = MyProcPid;
 	c->pgprocno = pg_procno(MyProc);
@@ -114,6 +115,7 @@ NodedbCommand *command_begin(void)
 NodedbCommand *command_wait(NodedbCommand *c, CommandKind kind)
 {
 	NodedbCommand *result = palloc(sizeof(NodedbCommand));
+	bool has_explained = false;
 
 	c->deadline = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), c->timeout_ms);
 	pg_write_barrier();
@@ -126,6 +128,14 @@ NodedbCommand *command_wait(NodedbCommand *c, CommandKind kind)
 			c->pid = 0;
 			LWLockRelease(nodedb_shared->command_lock);
 			CHECK_FOR_INTERRUPTS();
+		}
+		if (c->is_deferred && !has_explained)
+		{
+			ereport(NOTICE,
+					(errmsg("waiting until the replicas of node %u have been copied", c->node),
+					 errdetail("This server can take its name or address only afterwards."),
+					 errhint("nodedb.replicas on a member shows the progress.")));
+			has_explained = true;
 		}
 		latch_wait(1000, PG_WAIT_EXTENSION);
 	}

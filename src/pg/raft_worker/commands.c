@@ -417,6 +417,7 @@ static void run_join(NodedbCommand *c)
 		give_up_join(c, seeds_state(&cmd.seeds));
 		return;
 	}
+	c->is_deferred = cmd.seeds.deferred_ms != 0;
 	while ((seed = seeds_next(&cmd.seeds)) != NULL)
 		ask_to_join(c, seed);
 }
