@@ -85,7 +85,8 @@ def a_namesake_waits_for_as_long_as_the_replicas_are_copied(_: Cluster) -> None:
                 " AND clock_timestamp() - xact_start > '35 s'", reader.pid), SECONDS)
             reader.execute("COMMIT")
             equal(joiner.end(), "ok")
-            assert "replicas of node 4" in str(joiner.connection.notices)
+            notices = str(joiner.connection.notices)
+            assert "replicas of node 4" in notices and "has not connected" not in notices, notices
         equal(members(c), [1, 2, 3, new])
         equal(poll("the row", lambda: c.value(new, "TABLE t")), "7")
         c.execute(1, "SELECT nodedb.rename_node($1, $2)", new, "node%d" % new)

@@ -313,12 +313,15 @@ static bool diagnose_not_reached(Diagnosis *t)
 void diagnose_slow_join(void)
 {
 	static TimestampTz reported_statement = 0;
+	static TimestampTz admitted_at = 0; /* the statement's first call */
 	TimestampTz statement = GetCurrentStatementStartTimestamp();
 	Diagnosis diagnosis;
 	bool is_waiting;
 
+	if (admitted_at < statement)
+		admitted_at = GetCurrentTimestamp();
 	if (statement == reported_statement ||
-		!TimestampDifferenceExceeds(statement, GetCurrentTimestamp(), SLOW_JOIN_MS))
+		!TimestampDifferenceExceeds(admitted_at, GetCurrentTimestamp(), SLOW_JOIN_MS))
 		return;
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
 	is_waiting = diagnose_not_reached(&diagnosis);

@@ -373,7 +373,8 @@ static ExitStatus report_failed_join(Setup *setup)
 	if (setup->is_member)
 		report_hint("This server is already a member. %s", next_steps);
 	else if (!refused || !is_known)
-		report_hint("If the cluster has already accepted this server, the join continues. %s",
+		report_hint("Repeat the command, unless the cluster has already accepted this server. In "
+					"that case the join continues. %s",
 					next_steps);
 	else
 	{
