@@ -166,7 +166,7 @@ def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
 
 
 @test
-def changes_that_affect_no_value_run_beside_readers_and_writers(c):
+def changes_that_affect_no_value_block_no_reader_or_writer(c):
     make(c, "CREATE TYPE hue AS ENUM ('red'); CREATE ROLE painter; CREATE SCHEMA studio;"
             " CREATE DOMAIN liters AS int NOT NULL CONSTRAINT positive CHECK (VALUE > 0)")
     keys = create(c, "paint", "n liters DEFAULT 1, h hue DEFAULT 'red'")

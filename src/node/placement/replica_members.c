@@ -16,8 +16,8 @@
  *    replaces a node that is down. A target that replaces the leader stays a learner until another
  *    voter leads.
  * 6. Released replicas leave the configuration together, and are learners until then. The placement
- *    forgets them together too. Until it does, a node expects the log and cannot otherwise reach the
- *    leader, because nothing tells it that it has been removed.
+ *    forgets them together too. A node that was removed earlier would not learn of its removal, and
+ *    would wait for the leader's messages instead of treating the group as remote.
  */
 #include <string.h>
 

@@ -126,7 +126,6 @@ static void drop_object(const ObjectAddress *object)
 	CommandCounterIncrement();
 }
 
-/* Return the root of the partition tree, where columns must be altered. */
 /* Run as the owner, because PostgreSQL reevaluates the owner's index and check expressions. */
 static void alter_as(Oid owner, const char *command)
 {

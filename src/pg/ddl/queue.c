@@ -79,9 +79,9 @@ is_on_statistics(const Node *stmt)
 LOCKMODE
 ddl_lock_mode(Node *stmt)
 {
-	bool		beside = IsA(stmt, AlterTableStmt) ? beside_writers((AlterTableStmt *) stmt) : IsA(stmt, CommentStmt) || is_on_statistics(stmt);
+	bool		allows_writes = IsA(stmt, AlterTableStmt) ? beside_writers((AlterTableStmt *) stmt) : IsA(stmt, CommentStmt) || is_on_statistics(stmt);
 
-	return beside ? ShareUpdateExclusiveLock : AccessExclusiveLock;
+	return allows_writes ? ShareUpdateExclusiveLock : AccessExclusiveLock;
 }
 
 /* PostgreSQL's locks on the parent are weak, those on partitions and on what foreign keys refer to are not. */

@@ -228,7 +228,7 @@ static List *weakly_locked(const DdlCommand *c)
 
 	if (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_INDEX)
 		return NIL;
-	if (IsA(c->stmt, DropStmt) && cluster_runs_0_7())
+	if (IsA(c->stmt, DropStmt) && cluster_runs_0_7()) /* only DROP STATISTICS has a weak mode */
 		return c->as_named;
 	if (named == NULL || named->classId != RelationRelationId ||
 		!list_member_oid(c->relations, named->objectId) || !cluster_runs_0_7())

@@ -250,7 +250,7 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 				urgent && !lets_readers_finish()
 					? "This node's replica of the table is out of date."
 					: NULL);
-	/* The group may have returned or been recovered meanwhile. Coming back would abort its users. */
+	/* The group may have a majority again. Making it local once more would abort transactions. */
 	if (phase == MOVE_LOADING && !is_blocking(task->group))
 		moves__raise_busy(NULL);
 	whole_node_drop_slots(task->group);
