@@ -37,7 +37,10 @@ typedef struct Argument
 
 /* Run a statement that sees the transaction's earlier changes. Returns SPI_processed. */
 extern uint64 internal_run(const char *sql, const Argument *arguments);
-/* Run a query under the active snapshot, for at most rows_max rows, or for all if that is 0. */
+/*
+ * Run a query under the active snapshot, for at most rows_max rows, or for all if that is 0. With a
+ * replication factor, a query that shares a client's snapshot waits for all groups.
+ */
 extern uint64 internal_read(const char *sql, const Argument *arguments, long rows_max);
 
 /* A value of the last result. Rows count from 0 and columns from 1. The text of a null is NULL. */

@@ -281,6 +281,22 @@ def a_move_lets_a_reindex_pass_that_was_already_waiting_for_the_caller(c):
 
 
 @test
+def status_does_not_wait_for_the_applier(c):
+    arrange(c)
+    c.execute(1, "CREATE TABLE lagging (id int)")
+    c.wait_caught_up()
+    stop_applier(c, 2, "apply-commit")
+    try:
+        c.execute(1, "INSERT INTO lagging VALUES (1)")
+        stopped(c, 2, "apply-commit")
+        equal("replication factor" in status(c, 2), True)
+    finally:
+        stop_applier(c, 2, "")
+        release(c, 2, "apply-commit")
+    c.execute(1, "DROP TABLE lagging")
+
+
+@test
 def a_move_fails_if_it_waits_for_a_transaction_that_waits_for_the_caller(c):
     arrange(c)
     with c.connect(2) as admin, c.connect(1) as reader:

@@ -57,11 +57,11 @@ void damaged_tables_show(void *out)
 {
 	show_other_databases(out);
 	/* The view has the columns about repairs since version 0.6 of the extension. */
-	internal_read("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
-				  " node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"
-				  " j ->> 'repair_error' FROM nodedb.differing_tables d, pg_catalog.to_jsonb(d) j"
-				  " ORDER BY j ->> 'repaired_at' NULLS FIRST, 2, 1",
-				  NULL, TABLES_SHOWN);
+	internal_run("SELECT pg_catalog.format('%I.%I on %s (node %s)', schema, table_name,"
+				 " node_name, node_id), node_id, j ? 'repaired_at', j ->> 'repaired_at',"
+				 " j ->> 'repair_error' FROM nodedb.differing_tables d, pg_catalog.to_jsonb(d) j"
+				 " ORDER BY j ->> 'repaired_at' NULLS FIRST, 2, 1 LIMIT $1",
+				 ARGUMENTS(ARGUMENT_INT8(TABLES_SHOWN)));
 	for (uint64 i = 0; i < SPI_processed; i++)
 	{
 		HeapTuple row = SPI_tuptable->vals[i];

@@ -99,9 +99,9 @@ bool type_oids_publish(void)
 
 static void show_differences(void *out)
 {
-	internal_read("SELECT pg_catalog.format('%I.%I', schema, type_name)"
-				  " FROM nodedb.type_oid_differences GROUP BY schema, type_name ORDER BY 1",
-				  NULL, TYPES_SHOWN + 1);
+	internal_run("SELECT pg_catalog.format('%I.%I', schema, type_name)"
+				 " FROM nodedb.type_oid_differences GROUP BY schema, type_name ORDER BY 1 LIMIT $1",
+				 ARGUMENTS(ARGUMENT_INT8(TYPES_SHOWN + 1)));
 	if (SPI_processed == 0)
 		return;
 	appendStringInfoString(out, "\ntypes whose OIDs differ between nodes: ");
