@@ -130,6 +130,45 @@ def a_node_that_was_away_for_too_long_comes_back(c):
     same_everywhere(c, "written", "filled")
 
 
+@needs(a_node_joins_behind_a_log_that_was_cut)
+@long_test
+def a_node_that_needs_a_copy_terminates_the_holders_of_advisory_locks(c):
+    """The copy is refused, so no restart ends the session."""
+    first = "SELECT first_index FROM nodedb.groups WHERE group_id = 1"
+    c.execute(2, "CREATE TABLE own (i int) USING heap")
+    with c.connect(2) as holder, c.connect(1) as writer:
+        holder.execute("SELECT pg_advisory_lock(3)")
+        c.pause(2)
+        try:
+            seen = int(writer.value(first.replace("first_index", "last_index")))
+            while any(int(c.value(i, first)) <= seen + 1 for i in (1, 3, 4)):
+                fill(writer)
+        finally:
+            c.resume(2)
+        equal(writer.value("SELECT pg_try_advisory_lock(3)"), "t")
+        poll("the holder's end", lambda: f"terminating process {holder.pid} " in c.log(2))
+        fails("40001", holder.execute, "SELECT 1")
+    rebuild(c, 2, "discard_own => true")
+    came_back(c, 2)
+
+
+@test
+def a_copy_omits_the_transient_indexes_of_its_sender(c):
+    transient = "SELECT count(*) FROM pg_class WHERE relname LIKE 'written_pkey_cc%'"
+    for node in set(c) - {3}:
+        with c.connect(node) as writer, c.connect(node) as admin:
+            writer.execute("BEGIN; INSERT INTO written (node) VALUES (0)")
+            admin.send("REINDEX INDEX CONCURRENTLY written_pkey")
+            poll("the transient index", lambda: c.value(node, transient) == "1")
+            c.execute(node, "SELECT pg_cancel_backend($1)", admin.pid)
+            fails("57014", admin.result)
+    rebuild(c, 3, "discard_own => true")
+    came_back(c, 3)
+    equal(c.value(3, transient), "0")
+    for node in set(c) - {3}:
+        c.execute(node, "DROP INDEX IF EXISTS written_pkey_ccnew")
+
+
 @test
 def what_only_this_server_has_is_not_lost(c):
     c.execute(3, "CREATE TABLE own (i int) USING heap")

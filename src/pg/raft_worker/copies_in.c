@@ -18,6 +18,7 @@
  * No state in this file is durable. copy/receiver.c and copy/takeover.c describe crash recovery.
  */
 #include "raft_worker/copies_internal.h"
+#include "raft_worker/locks.h"
 #include "util/malloc_policy.h"
 
 #include <signal.h>
@@ -83,6 +84,7 @@ void copies_wanted(void *ctx, NdGroupId group)
 
 	missing_index[group] = store_last_index(rw.store, group) + 1;
 	copy_shared->log_needs_copy = true;
+	locks_log_has_gap(group);
 	/* A refusal costs no transfer, so it is checked again until the user has removed its cause. */
 	if (stopped != COPY_FAILURE_NONE && stopped != COPY_FAILURE_REFUSED)
 		return;

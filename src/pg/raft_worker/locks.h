@@ -11,6 +11,11 @@
  * terminate its process.
  */
 extern void locks_ended(TxnId id);
+/*
+ * This node will never deliver some entries of the group. If those may have ended its lock sessions,
+ * terminate all holders.
+ */
+extern void locks_log_has_gap(NdGroupId group);
 /* For nodedb.advisory_locks, under status_lock. */
 extern void locks_publish(void);
 

@@ -71,6 +71,17 @@ static const char drop_labelled_objects[] =
 	"EXECUTE pg_catalog.format('DROP %s %s CASCADE', t.type, t.identity); COMMIT;\n"
 	"END LOOP; END$$" END_COMMAND;
 
+/* A client's REINDEX CONCURRENTLY drops these only on the sender. See ddl/index_unshared.c. */
+static const char drop_transient_indexes[] =
+	"DO $$DECLARE t record; BEGIN\n"
+	"FOR t IN SELECT DISTINCT objid::pg_catalog.regclass::pg_catalog.text AS name\n"
+	"FROM pg_catalog.pg_depend JOIN pg_catalog.pg_index i ON indexrelid = objid\n"
+	"WHERE classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND refclassid = classid\n"
+	"AND refobjid = pg_catalog.to_regclass('nodedb.index_builds') AND deptype = 'n'\n"
+	"AND NOT indisvalid\n"
+	"LOOP EXECUTE pg_catalog.format('DROP INDEX %s', t.name); END LOOP;\n"
+	"END$$" END_COMMAND;
+
 /* No trigger fires: a user with the TRIGGER privilege may have added one. */
 static const char delete_extension_rows[] =
 	"DO $$DECLARE t record; BEGIN\n"
@@ -300,6 +311,7 @@ static void clean_database(StringInfo script, CopiedDatabase *database)
 	appendStringInfoString(script, drop_local_objects);
 	appendStringInfoString(script, keep_needed_objects);
 	appendStringInfoString(script, drop_labelled_objects);
+	appendStringInfoString(script, drop_transient_indexes);
 	appendStringInfoString(script, delete_extension_rows);
 	appendStringInfoString(script, drop_local_large_objects);
 	appendStringInfoString(script, own_export_objects(database));
