@@ -469,7 +469,7 @@ def witness(c):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         with Running(server, "join", "127.0.0.1:%d" % silent.getsockname()[1], "--listen",
                      address(server), NODEDB_TOKEN=c.token) as joining:
-            joining.expect("the cluster has not answered yet")
+            joining.expect("the cluster has not admitted this server yet")
             joining.press_ctrl_c()
             joining.expect("the join continues")
             joining.finish(130)

@@ -324,7 +324,7 @@ static bool join_cluster(Server *server, const Options *options, const char *tok
 			" nodedb.nodes) THEN 'the node is catching up'"
 			" WHEN EXISTS (SELECT FROM nodedb.groups) THEN 'the cluster has admitted this"
 			" server but has not connected to it; check the firewall and --advertise'"
-			" ELSE 'the cluster has not answered yet' END)"};
+			" ELSE 'the cluster has not admitted this server yet' END)"};
 
 	join.sql = options->witness != NULL ? "SELECT nodedb.join_cluster($2, $3, " NODE_NAME
 										  ", replaces => $4, witness => true)"
