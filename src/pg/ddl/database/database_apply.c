@@ -173,7 +173,8 @@ static void check_creation(CreatedbStmt *stmt, const char *text)
 	/* The checks lock the template, and would queue behind the logins that the builder keeps out. */
 	if (database_build_is_ready(database, text))
 		return;
-	stmt->dbname = database_hidden_name(DATABASE_PREFIX_NEW, database);
+	/* The name is not checked, because replaying the command removes a builder's unfinished copy. */
+	stmt->dbname = NULL;
 	stmt->options = list_delete_ptr(stmt->options, database_option(stmt, "tablespace"));
 	database_check_options(make_parsestate(NULL), stmt);
 }

@@ -78,7 +78,8 @@ void database_check_options(ParseState *pstate, const CreatedbStmt *stmt)
 
 	trial.stmt.dbname = pstrdup(database_template_name(stmt));
 	(void) subtransaction_try(run_createdb, is_duplicate_name, &trial);
-	check_name_is_free(stmt->dbname);
+	if (stmt->dbname != NULL)
+		check_name_is_free(stmt->dbname);
 }
 
 /* ---- completing the options ---- */
