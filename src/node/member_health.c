@@ -397,17 +397,6 @@ static bool is_last_data_node(const RaftConfiguration *members, NdNodeId member,
 	return has_data;
 }
 
-static bool is_group_voter(const NodeGroup *g, NdNodeId member)
-{
-	NdNodeId ids[RAFT_MEMBERS_MAX];
-	uint32_t voters = node__group_voters(g, ids);
-
-	for (uint32_t i = 0; i < voters; i++)
-		if (ids[i] == member)
-			return true;
-	return false;
-}
-
 bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 {
 	const RaftConfiguration *members = raft_configuration(n->groups[0]->raft);
@@ -435,7 +424,7 @@ bool node_may_stop(const Node *n, NdNodeId member, char why[NODE_WHY_BYTES])
 				snprintf(why, NODE_WHY_BYTES, "group %u %s", n->groups[i]->id, problem);
 			return false;
 		}
-		if (!is_group_voter(n->groups[i], member))
+		if (!node__is_group_voter(n->groups[i], member))
 			continue;
 		votes = true;
 		if (!keeps_quorum_without(n->groups[i], member, &rest, why))

@@ -295,10 +295,10 @@ static bool lacks_majority(const NodeGroup *g)
 		const PlacedReplica *replica =
 			placed != NULL ? placement_find(placed, all.replicas[i].node) : NULL;
 
-		if ((replica != NULL && !replica->votes) || all.replicas[i].retired)
+		if ((replica != NULL && !replica->votes) || all.replicas[i].lacks_vote)
 			continue;
 		/* A node that has been away since this one started has reported no state. */
-		if (all.replicas[i].connected && all.replicas[i].state != REPLICA_READY)
+		if (all.replicas[i].connected && !node_replica_counts_toward_majority(&all.replicas[i]))
 			continue;
 		ready++;
 		reachable += all.replicas[i].connected;

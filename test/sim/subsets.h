@@ -53,7 +53,8 @@ typedef struct Tables
 	ReplicaState state;
 	bool loaded; /* COPYING: the rows are those of load_index or later */
 	uint64_t load_index;
-	uint64_t ledger; /* given to node_create() */
+	uint64_t busy_until; /* the tick until which a transaction keeps loaded rows from being READY */
+	uint64_t ledger;	 /* given to node_create() */
 	uint64_t watermark;
 	uint64_t rows;
 } Tables;

@@ -186,7 +186,7 @@ static bool has_absent_replica(const Healing *h, const GroupPlacement *g)
 	return false;
 }
 
-/* A replacement does not wait for a planned move. */
+/* A replacement does not wait for a planned move, and no move waits for rows that are loaded. */
 static void check_rate(Healing *h, const Placement *p, NdGroupId group, NodeSet targets)
 {
 	for (NdNodeId id = 1; id <= h->world->last_id; id++)
@@ -195,6 +195,7 @@ static void check_rate(Healing *h, const Placement *p, NdGroupId group, NodeSet 
 			const PlacedReplica *r = placement_find(&p->groups[other], id);
 
 			if (has_node(targets, id) && other != group && r != NULL && r->stage == PLACED_ADDING &&
+				!h->world->servers[id].tables[other].loaded &&
 				(!has_absent_replica(h, &p->groups[group]) ||
 				 has_absent_replica(h, &p->groups[other])))
 				world_fail(h->world, "rate", "node %u gets groups %u and %u", id, group, other);

@@ -13,6 +13,7 @@
 
 #define CLUSTER_ID 42
 #define KEEP_EVERYTHING (UINT64_MAX >> 2)
+#define BUSY_TICKS_MAX 600
 
 /* ---- callbacks ---- */
 
@@ -362,6 +363,8 @@ static void load_rows(Server *s, NdGroupId group, const NodeGroupReplicas *view)
 	t->rows = from->rows;
 	t->load_index = from->watermark;
 	s->world->loads++;
+	if (!s->world->calm && !s->world->large && world_chance(s->world, 200))
+		t->busy_until = s->world->tick + world_pick(s->world, 1, BUSY_TICKS_MAX);
 }
 
 static void finish_load(Server *s, NdGroupId group)
@@ -371,6 +374,9 @@ static void finish_load(Server *s, NdGroupId group)
 	if (s->ready_after[group] == 0 && t->watermark >= t->load_index)
 		s->ready_after[group] = s->tickets_issued + 1;
 	if (s->ready_after[group] == 0 || s->tickets_applied + 1 < s->ready_after[group])
+		return;
+	node_set_rows_complete(s->node, group, true);
+	if (s->world->tick < t->busy_until)
 		return;
 	t->ledger = t->watermark;
 	set_state(s, group, REPLICA_READY);

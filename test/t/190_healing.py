@@ -110,6 +110,50 @@ def a_node_that_stays_down_is_replaced_and_drops_its_rows_when_it_returns(c):
     check_rows(c, value)
 
 
+@test
+def a_dump_on_the_receiver_neither_fails_nor_delays_fault_tolerance(_):
+    def loaded_groups():
+        return c.execute(5, "SELECT group_id FROM nodedb.replicas WHERE node_id = 5 AND progress"
+                         f" LIKE '%(process {dump.pid})%' ORDER BY 1", consistency="local")
+
+    def mover_waits_for(kind, since):
+        return c.value(5, "SELECT waitstart FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE"
+                       " backend_type = 'nodedb replica mover' AND locktype = $1"
+                       " AND waitstart > $2", kind, since, consistency="local")
+
+    conf = ["nodedb.auto_rebalance = off"]
+    with Cluster(5, scope="server", factor=3, init_options="data_groups => 3", conf=conf) as c:
+        for group in 2, 3:
+            replicas.place(c, group, (1, 2, 3))
+        make(c, "CREATE TABLE item (id int PRIMARY KEY, n int)",
+             "SELECT nodedb.create_distributed_table('item', 'id', 6)",
+             "INSERT INTO item SELECT i, 0 FROM generate_series(1, %d) i" % ROWS)
+        c.execute(1, "SELECT nodedb.drain_node(4)")  # which leaves node 5 as the only receiver
+        with c.connect(5) as dump:
+            dump.execute("BEGIN; LOCK TABLE item IN ACCESS SHARE MODE")
+            c.kill(1)
+            configure(c, "replace_after", "1s")
+            poll("both groups to be loaded", lambda: loaded_groups() == [("2",), ("3",)], SECONDS)
+            configure(c, "replace_after", "0")
+            c.execute(3, "SELECT nodedb.resume_node(4)")
+
+            # The mover waits for the dump. Queuing for its tables would stall other sessions.
+            since = local(c, 5, "SELECT now()")
+            for _ in range(2):
+                since = poll("a wait", lambda: mover_waits_for("virtualxid", since), SECONDS)
+            equal(dump.execute("SELECT count(*) FROM item"), [(str(ROWS),)])
+
+            c.kill(2)
+            check_rows(c, update_all_rows(c, 3))
+            for node in c.running():
+                c.execute(node, "CREATE TABLE made_on_%d ()" % node)
+                equal("NO MAJORITY" in local(c, node, "SELECT nodedb.status()"), False)
+            dump.execute("SELECT FROM item; COMMIT")
+        poll("the replicas", lambda: all(replicas.states(c, 3).get((group, 5)) == "ready"
+                                         for group in (2, 3)), SECONDS)
+        check_rows(c, "1")
+
+
 @long_test
 def readers_on_a_joining_node_do_not_fail(_):
     """The mover pauses after each group, so that a reader can lock the shards of the others."""

@@ -137,13 +137,14 @@ def transactions_that_span_groups_are_finished(c):
     raise AssertionError("no transaction had to be finished")
 
 
-def detach_survivor(c):
+def detach_survivor(c, statements=None, attempts=12):
     """Kill node 3 so that node 2 stops using its rows of group 2. Returns the committed keys."""
     keys = itertools.count()
-    for _ in range(12):
+    for _ in range(attempts):
         arrange(c)
         acknowledged = set()
-        kill_during(c, [transfers(keys) for _ in range(6)], acknowledged)
+        kill_during(c, statements() if statements else [transfers(keys) for _ in range(6)],
+                    acknowledged)
         try:
             poll("node 2 to stop using its rows",
                  lambda: replicas.states(c, 2).get((2, 2)) == "copying", 12)
@@ -340,6 +341,21 @@ def the_survivor_ends_with_the_current_schema(c):
         equal(c.execute(1, "TABLE two"), c.execute(2, "TABLE two"))
         bring_back(c)
         same_schema(c)
+
+
+@long_test
+def a_survivor_with_a_pending_schema_change_is_not_ready_and_can_be_recovered(c):
+    """Its bulk applier has prepared the change, and keeps its locks until the group is back."""
+    numbers = itertools.count(1000)
+    # A kill interrupts the commit of one session less often than those of six.
+    detach_survivor(c, lambda: [((n, "ALTER TABLE two ADD c%d int" % n) for n in numbers)],
+                    attempts=30)
+    poll("node 2 to leave service",
+         lambda: local(c, 2, "SELECT reason FROM nodedb.ready()") == "not_applying", SECONDS)
+    equal("HALF APPLIED" in local(c, 2, "SELECT nodedb.status()"), True)
+    recover(c)
+    bring_back(c)
+    same_schema(c)
 
 
 @long_test

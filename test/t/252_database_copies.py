@@ -5,7 +5,7 @@ import contextlib
 
 from harness import equal, fixture, long_program, main, poll, setup, test
 import replicas
-from scenario import SECONDS, Session, rebuild_from_copy, release, stop_applier, stopped
+from scenario import SECONDS, Session, local, rebuild_from_copy, release, stop_applier, stopped
 
 GROUP = 2
 
@@ -81,8 +81,21 @@ def replica_moves_after_the_copy(c):
 
 
 @test
+def a_new_group_does_not_wait_for_the_copy(c):
+    """A node without a replica of it must visit all databases before it applies more."""
+    with copying(c, "grown"):
+        c.execute(2, "SELECT nodedb.add_data_groups(2)")
+        c.execute(2, "CREATE TABLE after_growth ()")
+        for i in c:
+            poll("the table on node %d" % i,
+                 lambda: local(c, i, "SELECT to_regclass('after_growth')"), SECONDS)
+    check_rows(c, "grown")
+
+
+@test
 def node_copy_is_taken_while_hidden_copies_exist(c):
-    for group in (2, 3):  # A node restarts on a copy only if its groups keep their majorities.
+    # A node restarts on a copy only if its groups keep their majorities.
+    for group in {group for group, _ in replicas.states(c)} - {1}:
         replicas.place(c, group, [1, 2])
     # The receiver inspects its own databases first, so it would wait for a replicated template.
     with copying(c, "rebuilt", "template0"):

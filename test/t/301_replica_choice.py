@@ -296,11 +296,11 @@ def overlapping_transactions_do_not_starve_healing(c):
         return c.execute(HERE, "SELECT FROM nodedb.replicas WHERE group_id = 2"
                          " AND progress LIKE '%waiting for transactions%'")
 
-    def mover_waits(since, column="waitstart"):
+    def mover_waits(locktype, since, column="waitstart"):
         return poll("the mover to wait", lambda: c.value(
             HERE, f"SELECT {column} FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE"
-            " backend_type = 'nodedb replica mover' AND locktype = 'relation' AND waitstart > $1",
-            since, consistency="local"), 60)
+            " backend_type = 'nodedb replica mover' AND locktype = $1 AND waitstart > $2",
+            locktype, since, consistency="local"), 60)
 
     with Sessions(c) as s:
         first = s.on(HERE, "BEGIN; SELECT FROM a")
@@ -314,10 +314,10 @@ def overlapping_transactions_do_not_starve_healing(c):
             # A mover that ends while it asks for an eviction must not leave the request behind.
             with paused(c, HERE, "guard"):
                 first.run("SELECT FROM a; COMMIT")
-                mover_waits(starved, "pg_terminate_backend(pid, 60000)")
+                mover_waits("relation", starved, "pg_terminate_backend(pid, 60000)")
             since = c.value(HERE, "SELECT now()")
             for _ in range(5):
-                since = mover_waits(since)
+                since = mover_waits("virtualxid", since)
             second = s.on(HERE, "BEGIN; SELECT FROM a")
             spared.run("SELECT FROM a; COMMIT")
             short = s.on(HERE)

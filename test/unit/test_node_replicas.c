@@ -7,7 +7,9 @@
 #include "../../src/node/change.h"
 #include "../../src/node/dispute_part.h"
 #include "../../src/node/operate.h"
+#include "../../src/node/placement/healing.h"
 #include "../../src/node/placement/replica_goal.h"
+#include "../../src/node/placement/replicas_internal.h"
 #include "../../src/node/placement/split.h"
 #include "../../src/node/recovery/recovery.h"
 #include "node_kit.h"
@@ -388,6 +390,135 @@ static void a_released_node_finds_the_leader_while_another_keeps_its_rows(void *
 	finish_moves(1);
 	assert_int_equal(kit_status(kit, node_in(2, REPLICA_READY), 2)->n_replicas, 3);
 	assert_all_know_a_leader(2);
+}
+
+static void pause_with_all_rows(NdNodeId id, NdGroupId group)
+{
+	WAIT_FOR(hosts[id].states[group] == REPLICA_COPYING);
+	node_set_rows_complete(node_of(id), group, true);
+}
+
+/* How many running nodes count this replica toward the group's majority. */
+static uint32_t counted_by(NdGroupId group, NdNodeId node)
+{
+	uint32_t count = 0;
+
+	for (NdNodeId id = 1; id <= KIT_NODES; id++)
+		for (uint32_t i = 0; node_of(id) != NULL && i < view_of(id, group)->count; i++)
+			count += view_of(id, group)->replicas[i].node == node &&
+					 node_replica_counts_toward_majority(&view_of(id, group)->replicas[i]);
+	return count;
+}
+
+static void a_loaded_replica_takes_the_vote_only_of_a_node_that_is_down(void **state)
+{
+	NdNodeId from;
+	NdNodeId second;
+	NdNodeId last;
+	NdNodeId to;
+
+	(void) state;
+	start_cluster(5, 2);
+	set_factor(3);
+	from = node_in(2, REPLICA_READY);
+	to = node_in(2, REPLICA_ABSENT);
+	hosts[to].paused = true;
+	assert_int_equal(move(1, 2, from, to), ND_OK);
+	pause_with_all_rows(to, 2);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(kit_role(kit, to, 2, to), RAFT_LEARNER);
+	assert_int_equal(counted_by(2, to), 0);
+
+	node_set_rows_complete(node_of(to), 2, false);
+	kit_stop(kit, from, true);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(kit_role(kit, to, 2, to), RAFT_LEARNER);
+	assert_int_equal(counted_by(2, to), 0);
+	node_set_rows_complete(node_of(to), 2, true);
+	WAIT_FOR(counted_by(2, to) == 4);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(counted_by(2, from), 0);
+	second = node_in(2, REPLICA_READY);
+	assert_int_equal(kit_role(kit, second, 2, from), RAFT_LEARNER);
+
+	/* The replaced replica counts for nobody after its return, even while its successor is down. */
+	start_node(from);
+	kit_stop(kit, to, true);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(counted_by(2, from), 0);
+	kit_stop(kit, from, true);
+	start_node(to);
+	node_set_rows_complete(node_of(to), 2, true);
+	WAIT_FOR(counted_by(2, to) == 4);
+
+	kit_stop(kit, second, true);
+	last = node_in(2, REPLICA_READY);
+	WAIT_FOR(view_of(last, 2)->leader == last);
+	commit_at(last, 2);
+	assert_int_equal(hosts[to].states[2], REPLICA_COPYING);
+	hosts[to].paused = false;
+	finish_moves(last);
+}
+
+static void a_replica_that_is_wanted_again_counts_only_once_it_votes(void **state)
+{
+	NdNodeId from;
+	NdNodeId second;
+	NdNodeId to;
+
+	(void) state;
+	start_cluster(5, 2);
+	set_factor(3);
+	from = node_in(2, REPLICA_READY);
+	to = node_in(2, REPLICA_ABSENT);
+	hosts[to].paused = true;
+	kit_stop(kit, from, true);
+	second = node_in(2, REPLICA_READY);
+	assert_int_equal(move(second, 2, from, to), ND_OK);
+	pause_with_all_rows(to, 2);
+	WAIT_FOR(counted_by(2, to) == 4);
+	start_node(from);
+	run_ticks(10 * KIT_ELECTION);
+	kit_stop(kit, to, true);
+	kit_stop(kit, second, true);
+	WAIT_FOR(view_of(node_in(2, REPLICA_ABSENT), 2)->leader == 0);
+	assert_int_equal(move(from, 2, to, from), ND_OK);
+	run_ticks(10 * KIT_ELECTION);
+	assert_int_equal(counted_by(2, from), 0);
+	start_node(second);
+	WAIT_FOR(counted_by(2, from) == 4);
+}
+
+static void a_loaded_replica_holds_up_no_other_replacement(void **state)
+{
+	NdNodeId spare = 0;
+	uint32_t missing = 0;
+
+	(void) state;
+	start_cluster(4, 7);
+	set_factor(3);
+	for (NdNodeId id = 1; id <= 3 && missing < 2; id++)
+	{
+		spare = id;
+		missing = 0;
+		for (NdGroupId g = 2; g <= 7; g++)
+			missing += hosts[id].states[g] == REPLICA_ABSENT;
+	}
+	assert_true(missing >= 2);
+	hosts[spare].paused = true;
+	for (NdNodeId id = 1; id <= 4; id++)
+		node_set_healing(node_of(id), &(NodeHealingSettings){.replace_after_ms = 1});
+	kit_stop(kit, 4, true);
+	for (uint32_t begun = 1; begun <= missing; begun++)
+	{
+		WAIT_FOR(hosts[spare].loads == begun);
+		run_ticks(10 * KIT_ELECTION);
+		assert_int_equal(hosts[spare].loads, begun);
+		for (NdGroupId g = 2; g <= 7; g++)
+			node_set_rows_complete(node_of(spare), g, hosts[spare].states[g] == REPLICA_COPYING);
+	}
+	hosts[spare].paused = false;
+	finish_moves(1);
 }
 
 static void a_restart_drops_nothing(void **state)
@@ -824,6 +955,32 @@ static void a_group_without_a_majority_can_be_detached(void **state)
 	assert_int_equal(hosts[survivor].loads, 0);
 }
 
+/* One of a transaction's OUTCOMEs always waits briefly for the other. */
+static void a_wait_that_has_ended_detaches_no_group(void **state)
+{
+	NdNodeId survivor;
+	NdNodeId other;
+	uint32_t parts;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	survivor = node_in(2, REPLICA_READY);
+	other = 6 - survivor - node_in(2, REPLICA_ABSENT);
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 1, .node = survivor}), ND_OK);
+	assert_int_equal(
+		request(1, (NodeChange){.kind = NODE_CHANGE_LEADER, .number = 2, .node = other}), ND_OK);
+	propose_in_both_groups(survivor, KEY_ROW_UPDATE);
+	WAIT_FOR(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts) == 1);
+	kit_stop(kit, other, true);
+	run_ticks(KIT_ELECTION);
+	/* As if the leader had failed between that wait and the next review. */
+	node__note_awaited(node__group(node_of(survivor), 2));
+	run_ticks(15 * KIT_ELECTION);
+	assert_false(view_of(survivor, 2)->rows_blocking);
+}
+
 static void a_schema_change_waits_for_a_detached_group(void **state)
 {
 	NdNodeId other;
@@ -834,6 +991,7 @@ static void a_schema_change_waits_for_a_detached_group(void **state)
 	run_ticks(2 * KIT_ELECTION);
 	assert_int_equal(kit_outcomes(kit, survivor, survivor, counter, VERDICT_COMMIT, &parts), 0);
 	assert_true(view_of(survivor, 2)->blocks_schema_change);
+	assert_true(node_waits_for_lost_group(node_of(survivor)));
 	start_node(other);
 	WAIT_FOR(hosts[survivor].states[2] == REPLICA_READY);
 	assert_false(view_of(survivor, 2)->blocks_schema_change);
@@ -1053,6 +1211,9 @@ int main(void)
 		TEST(a_replaced_leader_waits_for_a_successor),
 		TEST(all_replicas_can_move_at_once),
 		TEST(a_released_node_finds_the_leader_while_another_keeps_its_rows),
+		TEST(a_loaded_replica_takes_the_vote_only_of_a_node_that_is_down),
+		TEST(a_replica_that_is_wanted_again_counts_only_once_it_votes),
+		TEST(a_loaded_replica_holds_up_no_other_replacement),
 		TEST(a_restart_drops_nothing),
 		TEST(an_outcome_leaves_out_the_remote_parts),
 		TEST(a_replica_waits_for_the_other_groups),
@@ -1069,6 +1230,7 @@ int main(void)
 		TEST(the_replicas_of_a_group_decide_its_disputes),
 		TEST(each_part_of_a_transaction_is_decided_alone),
 		TEST(a_group_without_a_majority_can_be_detached),
+		TEST(a_wait_that_has_ended_detaches_no_group),
 		TEST(a_schema_change_waits_for_a_detached_group),
 		TEST(a_node_that_keeps_all_data_waits_for_a_lost_group),
 		TEST(a_node_without_a_majority_detaches_no_group),

@@ -85,6 +85,7 @@ typedef enum GroupCondition
 {
 	GROUP_STOPPED = 0, /* it has no majority, so no replica can be replaced */
 	GROUP_WORKING,
+	GROUP_LOADED,  /* it works, and its new replicas only wait for transactions on their nodes */
 	GROUP_COMPLETE /* it has a leader, and all its voters are ready */
 } GroupCondition;
 

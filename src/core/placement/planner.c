@@ -526,7 +526,12 @@ static bool has_lost_replica(const PlannerCluster *cluster, const GroupView *vie
 	return false;
 }
 
-/* A group without a majority gives its target nothing to load. */
+/* A group without a majority gives its target nothing to load, and a loaded one nothing more. */
+static bool keeps_targets_busy(GroupCondition condition)
+{
+	return condition != GROUP_STOPPED && condition != GROUP_LOADED;
+}
+
 static void begin_gradual_plan(Planner *planner, const Placement *p, const PlannerCluster *cluster)
 {
 	GroupView view;
@@ -536,7 +541,7 @@ static void begin_gradual_plan(Planner *planner, const Placement *p, const Plann
 	for (uint32_t id = PLACEMENT_FIRST_GROUP; id <= cluster->last_group; id++)
 	{
 		view_group(cluster, &p->groups[id], &view);
-		for (uint32_t k = 0; cluster->conditions[id] != GROUP_STOPPED && k < view.count; k++)
+		for (uint32_t k = 0; keeps_targets_busy(cluster->conditions[id]) && k < view.count; k++)
 		{
 			if (view.stages[view.wanted[k]] != PLACED_ADDING)
 				continue;
@@ -620,7 +625,7 @@ static bool replace_in_group(Planner *planner, GroupPlacement *g, uint32_t weigh
 						  : NONE;
 
 		has_work |= to != NONE;
-		/* Transactions can delay a planned move for ever, so a lost replica does not wait for it. */
+		/* A lost replica is more urgent than a planned move, and does not wait for it. */
 		if (to == NONE || (node->lost ? planner->heals[to] : planner->busy[to]))
 			continue;
 		placement_move(g, node->node, cluster->nodes[to].node);

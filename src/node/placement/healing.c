@@ -256,6 +256,7 @@ static GroupCondition judge_group(const NodeGroup *g)
 	const GroupPlacement *placed = node__placement(g);
 	bool has_leader = false;
 	bool is_complete = true;
+	bool is_loaded = true;
 	int margin = 0; /* present voters minus absent ones */
 
 	for (uint32_t i = 0; placed != NULL && i < placed->count; i++)
@@ -269,10 +270,14 @@ static GroupCondition judge_group(const NodeGroup *g)
 			margin += has_reported ? 1 : -1;
 		if (r->votes)
 			is_complete &= has_reported && node__reported_state(g, r->node) == REPLICA_READY;
+		if (r->stage == PLACED_ADDING)
+			is_loaded &= has_reported && (report->groups[g->id] & REPORT_LOADED) != 0;
 	}
 	if (!has_leader && margin <= 0)
 		return GROUP_STOPPED;
-	return has_leader && is_complete ? GROUP_COMPLETE : GROUP_WORKING;
+	if (has_leader && is_complete)
+		return GROUP_COMPLETE;
+	return is_loaded ? GROUP_LOADED : GROUP_WORKING;
 }
 
 void node__plan_automatic_moves(const Node *n, Placement *next, PlannerCluster *cluster)

@@ -229,17 +229,18 @@ CallStatus node_serve_group_sizes(Node *n, CallRequest *request, NdBuf *reply)
 
 static bool reports_ready(const NodeGroup *g, const PlacedReplica *r)
 {
-	uint8_t byte = node__fresh_report(g, r->node);
-	uint8_t needed = REPORT_HAS_LOG | REPORT_CAUGHT_UP | (r->votes ? REPORT_VOTES : 0);
+	uint16_t flags = node__fresh_report(g, r->node);
+	uint16_t needed = REPORT_HAS_LOG | REPORT_CAUGHT_UP | (r->votes ? REPORT_VOTES : 0);
 
-	return (byte & (REPORT_STATE | REPORT_REPLACING)) == REPLICA_READY && (byte & needed) == needed;
+	return (flags & (REPORT_STATE | REPORT_REPLACING)) == REPLICA_READY &&
+		   (flags & needed) == needed;
 }
 
 static bool reports_stale(const NodeGroup *g, const PlacedReplica *r)
 {
-	uint8_t byte = node__fresh_report(g, r->node);
+	uint16_t flags = node__fresh_report(g, r->node);
 
-	return byte != 0 && (byte & (REPORT_STATE | REPORT_HAS_LOG)) == REPLICA_READY;
+	return flags != 0 && (flags & (REPORT_STATE | REPORT_HAS_LOG)) == REPLICA_READY;
 }
 
 /* Invariant 2. */

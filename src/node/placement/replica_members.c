@@ -9,7 +9,9 @@
  *    a new replica, or add a node that has emptied its log.
  * 2. A node is added only after it has reported that it knows the placement. It could otherwise
  *    acknowledge entries, and then empty its log because of an earlier record.
- * 3. Only a ready replica is promoted, and only a ready replica is given the leadership.
+ * 3. Only a ready replica is given the leadership. A replica that is not ready is promoted only if it
+ *    has all rows and takes the vote of no working node. Transactions can keep it from becoming
+ *    ready for hours, during which the group must survive another failure.
  * 4. A voter is removed or demoted only while a majority of the remaining voters responds.
  * 5. With three or more voters, one change promotes a move's target and demotes its source. A group
  *    that had both as voters would stop if their common zone failed, or if the target failed while it
@@ -84,24 +86,70 @@ bool node__first_placed_members(const Node *n, NdGroupId group, RaftConfiguratio
 	return true;
 }
 
+static uint32_t count_wanted_voters(const GroupPlacement *placed)
+{
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < placed->count; i++)
+		count += placed_is_wanted(&placed->replicas[i]) && placed->replicas[i].votes;
+	return count;
+}
+
+/*
+ * Sets votes[i] for each replica of a remote group. A LEAVING replica that cannot report is taken to
+ * vote until another one has its vote (invariant 5).
+ */
+static void infer_votes(const NodeGroup *g, const GroupPlacement *placed, bool *votes)
+{
+	uint32_t wanted = count_wanted_voters(placed);
+	uint32_t count = 0;
+
+	for (uint32_t i = 0; i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+
+		votes[i] =
+			(node__last_report(g, r->node) & REPORT_VOTES) || (r->votes && r->stage == PLACED_HELD);
+		count += votes[i];
+	}
+	for (uint32_t i = 0; i < placed->count; i++)
+	{
+		const PlacedReplica *r = &placed->replicas[i];
+
+		if (votes[i] || !r->votes || r->stage != PLACED_LEAVING)
+			continue;
+		votes[i] =
+			wanted < SWAP_VOTERS_MIN || (count < wanted && !node__connected(g->node, r->node));
+		count += votes[i];
+	}
+}
+
 uint32_t node__group_voters(const NodeGroup *g, NdNodeId out[RAFT_MEMBERS_MAX])
 {
 	const RaftConfiguration *c = node__known_configuration(g);
 	const GroupPlacement *placed = node__is_remote(g) ? node__placement(g) : NULL;
+	bool votes[RAFT_MEMBERS_MAX];
 	uint32_t count = 0;
 
 	for (uint32_t i = 0; placed == NULL && i < c->n; i++)
 		if (c->members[i].role == RAFT_VOTER)
 			out[count++] = c->members[i].node;
+	if (placed != NULL)
+		infer_votes(g, placed, votes);
 	for (uint32_t i = 0; placed != NULL && i < placed->count; i++)
-	{
-		const PlacedReplica *r = &placed->replicas[i];
-
-		if ((node__fresh_report(g, r->node) & REPORT_VOTES) ||
-			(r->votes && (r->stage == PLACED_HELD || r->stage == PLACED_LEAVING)))
-			out[count++] = r->node;
-	}
+		if (votes[i])
+			out[count++] = placed->replicas[i].node;
 	return count;
+}
+
+bool node__is_group_voter(const NodeGroup *g, NdNodeId node)
+{
+	NdNodeId voters[RAFT_MEMBERS_MAX];
+
+	for (uint32_t i = node__group_voters(g, voters); i-- > 0;)
+		if (voters[i] == node)
+			return true;
+	return false;
 }
 
 static bool is_released(const PlacedReplica *r)
@@ -152,12 +200,17 @@ static const RaftPeerStatus *active_peer(const RaftStatus *s, NdNodeId node)
 	return NULL;
 }
 
-static bool is_ready_peer(const NodeGroup *g, const RaftStatus *s, NdNodeId node)
+static bool has_current_log(const RaftStatus *s, NdNodeId node)
 {
 	const RaftPeerStatus *peer = active_peer(s, node);
 
-	return peer != NULL && peer->match > 0 && peer->match + NODE_CAUGHT_UP >= s->last_index &&
-		   node__fresh_report(g, node) != 0 && node__has_ready_replica(g, node);
+	return peer != NULL && peer->match > 0 && peer->match + NODE_CAUGHT_UP >= s->last_index;
+}
+
+static bool is_ready_peer(const NodeGroup *g, const RaftStatus *s, NdNodeId node)
+{
+	return has_current_log(s, node) && node__fresh_report(g, node) != 0 &&
+		   node__has_ready_replica(g, node);
 }
 
 static bool may_succeed(const NodeGroup *g, const RaftStatus *s, const GroupPlacement *placed,
@@ -360,17 +413,45 @@ static RaftMember *choose_replaced_voter(const NodeGroup *g, const RaftStatus *s
 	return best;
 }
 
+static bool is_down(const NodeGroup *g, const RaftStatus *s, NdNodeId node)
+{
+	return node != g->node->config.self && active_peer(s, node) == NULL &&
+		   (!node__connected(g->node, node) || node_is_member_lost(g->node, node));
+}
+
+/* Invariant 3. The ready replicas have been promoted in `next` already. */
+static void promote_loaded_replicas(const NodeGroup *g, const RaftStatus *s,
+									RaftConfiguration *next)
+{
+	const GroupPlacement *placed = node__placement(g);
+	uint32_t wanted = count_wanted_voters(placed);
+	uint32_t staying = 0;
+
+	for (const RaftMember *m = next->members; m < next->members + next->n; m++)
+		staying += m->role == RAFT_VOTER &&
+				   (placed_is_wanted(placement_find(placed, m->node)) || !is_down(g, s, m->node));
+	for (RaftMember *m = next->members; m < next->members + next->n && staying < wanted; m++)
+	{
+		const PlacedReplica *r = placement_find(placed, m->node);
+
+		if (m->role == RAFT_VOTER || !placed_is_wanted(r) || !r->votes ||
+			(node__fresh_report(g, m->node) & (REPORT_LOADED | REPORT_REPLACING)) !=
+				REPORT_LOADED ||
+			!has_current_log(s, m->node) || !has_finished_joining(g->node, m->node))
+			continue;
+		m->role = RAFT_VOTER;
+		staying++;
+	}
+}
+
 /* Invariant 5. Returns false if a promotion was postponed because it replaces this leader. */
 static bool demote_replaced_voters(const NodeGroup *g, const RaftStatus *s, RaftConfiguration *next)
 {
-	const GroupPlacement *placed = node__placement(g);
 	const RaftConfiguration *c = raft_configuration(g->raft);
-	uint32_t wanted = 0;
+	uint32_t wanted = count_wanted_voters(node__placement(g));
 	uint32_t voters = 0;
 	bool is_complete = true;
 
-	for (uint32_t i = 0; i < placed->count; i++)
-		wanted += placed_is_wanted(&placed->replicas[i]) && placed->replicas[i].votes;
 	for (uint32_t i = 0; i < next->n; i++)
 		voters += next->members[i].role == RAFT_VOTER;
 	for (uint32_t i = 0; i < next->n && voters > wanted && wanted >= SWAP_VOTERS_MIN; i++)
@@ -425,6 +506,7 @@ void node__reconcile_placed(NodeGroup *g, const RaftStatus *s)
 	if (!names_all_members(placed, c))
 		return;
 	changed = plan_configuration(g, s, placed, next);
+	promote_loaded_replicas(g, s, next);
 	is_replaced = !demote_replaced_voters(g, s, next);
 	for (uint32_t i = 0; i < next->n; i++)
 		changed |= is_promoted(c, &next->members[i]);

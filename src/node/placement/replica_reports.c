@@ -4,6 +4,7 @@
  * A report is a message of WIRE_SERVICE_REPLICAS:
  *   u8 format (2)  u8 partial  u64 placement version  u16 last group  one byte for each group from 2
  *   u8 room  u8 rebalances  u8 count  count times u32 overdue member
+ *   until the end: u16 group with REPORT_LOADED, which release 0.6 ignores
  *
  * Invariants:
  * 1. A report is complete, so the last one received counts. It is sent when it changes and after each
@@ -60,15 +61,23 @@ static bool is_reachable(const Node *n, NdNodeId node)
 	return node == n->config.self || node__connected(n, node);
 }
 
-uint8_t node__fresh_report(const NodeGroup *g, NdNodeId node)
+uint16_t node__last_report(const NodeGroup *g, NdNodeId node)
 {
-	const Node *n = g->node;
-	const ReplicaReport *report = node__report_of(n, node);
+	const ReplicaReport *report = node__report_of(g->node, node);
 
-	if (report == NULL || !is_reachable(n, node) || g->id > report->last_group ||
-		report->version < n->replicas->local[g->id].changed_index)
+	if (report == NULL || !is_reachable(g->node, node) || g->id > report->last_group)
 		return 0;
 	return report->groups[g->id];
+}
+
+uint16_t node__fresh_report(const NodeGroup *g, NdNodeId node)
+{
+	uint16_t flags = node__last_report(g, node);
+
+	if (flags == 0 ||
+		node__report_of(g->node, node)->version < g->node->replicas->local[g->id].changed_index)
+		return 0;
+	return flags;
 }
 
 ReplicaState node__reported_state(const NodeGroup *g, NdNodeId node)
@@ -76,7 +85,7 @@ ReplicaState node__reported_state(const NodeGroup *g, NdNodeId node)
 	const ReplicaReport *report = node__report_of(g->node, node);
 	const GroupPlacement *placed = node__placement(g);
 	const PlacedReplica *replica = placed != NULL ? placement_find(placed, node) : NULL;
-	uint8_t byte;
+	uint16_t flags;
 
 	if (g->id < PLACEMENT_FIRST_GROUP || !g->node->replicas->partial)
 		return REPLICA_READY;
@@ -86,10 +95,10 @@ ReplicaState node__reported_state(const NodeGroup *g, NdNodeId node)
 													  replica->stage == PLACED_LEAVING))
 				   ? REPLICA_READY
 				   : REPLICA_ABSENT;
-	byte = report->groups[g->id];
-	if ((byte & REPORT_STATE) == REPLICA_READY && !(byte & REPORT_HAS_LOG))
+	flags = report->groups[g->id];
+	if ((flags & REPORT_STATE) == REPLICA_READY && !(flags & REPORT_HAS_LOG))
 		return REPLICA_COPYING;
-	return (ReplicaState) (byte & REPORT_STATE);
+	return (ReplicaState) (flags & REPORT_STATE);
 }
 
 bool node__has_ready_replica(const NodeGroup *g, NdNodeId node)
@@ -158,7 +167,7 @@ bool node__may_read_through(const NodeGroup *g, NdNodeId node)
 /* ---- receiving ---- */
 
 /* A deposed leader may claim the group for a while, so a new claim takes precedence. */
-static void follow_leader(NodeGroup *g, NdNodeId from, uint8_t before, uint8_t now)
+static void follow_leader(NodeGroup *g, NdNodeId from, uint16_t before, uint16_t now)
 {
 	Node *n = g->node;
 	NdNodeId *leader = &n->replicas->local[g->id].reported_leader;
@@ -185,7 +194,7 @@ static void store_report(Node *n, ReplicaReport *slot, const ReplicaReport *repo
 	slot->last_group = report->last_group;
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= report->last_group; id++)
 	{
-		uint8_t before = slot->groups[id];
+		uint16_t before = slot->groups[id];
 		NdNodeId leader = n->replicas->local[id].reported_leader;
 		NodeGroup *g;
 
@@ -219,6 +228,19 @@ static bool read_healing(NdReader *r, HealingReport *out)
 	return !r->failed;
 }
 
+static bool read_loaded_groups(NdReader *r, ReplicaReport *report)
+{
+	while (!r->failed && nd_reader_left(r) > 0)
+	{
+		NdGroupId id = nd_read_u16(r);
+
+		if (id < PLACEMENT_FIRST_GROUP || id > report->last_group)
+			return false;
+		report->groups[id] |= REPORT_LOADED;
+	}
+	return !r->failed;
+}
+
 static void take_report(void *ctx, NdNodeId from, const uint8_t *data, size_t len)
 {
 	Node *n = ctx;
@@ -242,7 +264,9 @@ static void take_report(void *ctx, NdNodeId from, const uint8_t *data, size_t le
 		if ((report.groups[id] & REPORT_STATE) > REPLICA_ABSENT)
 			return;
 	}
-	slot = read_healing(&r, &report.healing) ? claim_slot(n, from) : NULL;
+	if (!read_healing(&r, &report.healing) || !read_loaded_groups(&r, &report))
+		return;
+	slot = claim_slot(n, from);
 	if (slot != NULL && report.version >= slot->version)
 		store_report(n, slot, &report);
 }
@@ -282,29 +306,31 @@ void node_set_discarded(Node *n)
 	n->replicas->tables_are_discarded = true;
 }
 
-static uint8_t describe_group(const NodeGroup *g)
+static uint16_t describe_group(const NodeGroup *g)
 {
 	const Node *n = g->node;
 	const LocalReplica *local = &n->replicas->local[g->id];
 	const RaftConfiguration *c = raft_configuration(g->raft);
 	const RaftMember *self = raft_configuration_find(c, n->config.self);
-	uint8_t byte = (uint8_t) local->state;
+	uint16_t flags = (uint16_t) local->state;
 
 	if (node__is_remote(g) || g->stopped != NULL)
-		return byte;
+		return flags;
 	if (!local->dropping && !node__rows_are_behind(g) && !n->replicas->tables_are_discarded)
-		byte |= REPORT_HAS_LOG;
+		flags |= REPORT_HAS_LOG;
 	/* The configuration that follows the newest record proves that the log was complete then. */
 	if (local->caught_up && !node__awaits_split(g) &&
 		(node__placement(g) == NULL || node__configuration_stamp(c) >= local->changed_index))
-		byte |= REPORT_CAUGHT_UP;
+		flags |= REPORT_CAUGHT_UP;
 	if (self != NULL && self->role == RAFT_VOTER && c->index <= g->commit)
-		byte |= REPORT_VOTES;
+		flags |= REPORT_VOTES;
 	if (node__group(n, 1)->wants > 0)
-		byte |= REPORT_REPLACING;
+		flags |= REPORT_REPLACING;
+	if (node__is_loaded(g) && (flags & REPORT_HAS_LOG))
+		flags |= REPORT_LOADED;
 	if (g->leads)
-		byte |= REPORT_LEADS | (node__is_configured(g) ? REPORT_CONFIGURED : 0);
-	return byte;
+		flags |= REPORT_LEADS | (node__is_configured(g) ? REPORT_CONFIGURED : 0);
+	return flags;
 }
 
 /* Bring this node's own report up to date, and return whether it has changed. */
@@ -339,12 +365,15 @@ static void encode_report(const ReplicaReport *report, NdBuf *out)
 	nd_buf_u64(out, report->version);
 	nd_buf_u16(out, (uint16_t) report->last_group);
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= report->last_group; id++)
-		nd_buf_u8(out, report->groups[id]);
+		nd_buf_u8(out, (uint8_t) report->groups[id]);
 	nd_buf_u8(out, report->healing.room);
 	nd_buf_u8(out, report->healing.rebalances);
 	nd_buf_u8(out, (uint8_t) report->healing.overdue_count);
 	for (uint32_t i = 0; i < report->healing.overdue_count; i++)
 		nd_buf_u32(out, report->healing.overdue[i]);
+	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= report->last_group; id++)
+		if (report->groups[id] & REPORT_LOADED)
+			nd_buf_u16(out, (uint16_t) id);
 }
 
 void node__send_report(Node *n)

@@ -12,7 +12,8 @@
  *    that added it, because it has forgotten entries that older configurations counted on.
  * 4. Stale rows are dropped only while another node reports a ready replica that cannot
  *    be released in favor of these rows.
- * 5. One group at a time is loaded, but a group without a source does not hold up the others.
+ * 5. One group at a time is loaded. A group without a source does not hold up the others, nor does
+ *    one that has all its rows and waits for the host's transactions.
  * 6. A schema change waits even for a detached group. That group's earlier entries were written for
  *    the old schema, so applying them later could fail, and its rows may be the last ones.
  * 7. A node with keep_all_data, or without a majority, detaches no ready group and waits instead.
@@ -210,6 +211,14 @@ bool node__rows_are_behind(const NodeGroup *g)
 			(local->needed_index > g->commit && !node__is_recovering(g)));
 }
 
+bool node__is_loaded(const NodeGroup *g)
+{
+	const LocalReplica *local = local_of(g);
+
+	return local->state == REPLICA_COPYING && local->rows_complete && local->in_step &&
+		   !local->dropping && !node__rows_are_behind(g);
+}
+
 bool node__tolerate_old_tables(NodeGroup *g)
 {
 	if (!can_be_placed(g->id) || g->node->replicas->start_index == 0)
@@ -323,11 +332,11 @@ static bool can_rely_on(const NodeGroup *g, NdNodeId node, bool is_for_load)
 	const GroupPlacement *placed = node__placement(g);
 	const PlacedReplica *other = placed != NULL ? placement_find(placed, node) : NULL;
 	const PlacedReplica *own = placed != NULL ? placement_find(placed, g->node->config.self) : NULL;
-	uint8_t report = node__fresh_report(g, node);
+	uint16_t report = node__fresh_report(g, node);
 
 	/* A node copy waits while its receiver has the last replica, so that must serve as a source. */
 	if (is_for_load)
-		report &= (uint8_t) ~REPORT_REPLACING;
+		report &= (uint16_t) ~REPORT_REPLACING;
 	if ((report & (REPORT_STATE | REPORT_HAS_LOG | REPORT_REPLACING)) !=
 		(REPLICA_READY | REPORT_HAS_LOG))
 		return false;
@@ -411,7 +420,8 @@ static void choose_group_to_load(Node *n)
 		const NodeGroup *g = n->groups[i];
 		const LocalReplica *local = local_of(g);
 
-		if (local->state == REPLICA_READY || local->dropping || local->detached || !can_load(g))
+		if (local->state == REPLICA_READY || local->dropping || local->detached ||
+			node__is_loaded(g) || !can_load(g))
 			continue;
 		if (local->state == REPLICA_COPYING)
 		{
@@ -523,6 +533,16 @@ static bool must_keep_rows_in_step(const NodeGroup *g)
 		   (n->attributes.keep_all_data || !node_hears_majority(n));
 }
 
+static bool is_awaited(const NodeGroup *g)
+{
+	const Node *n = g->node;
+
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (n->groups[i]->held && n->groups[i]->awaited == g)
+			return true;
+	return false;
+}
+
 /* A group without a majority cannot log the OUTCOME of a transaction that it has voted for. */
 static void review_blocking(NodeGroup *g)
 {
@@ -538,21 +558,13 @@ static void review_blocking(NodeGroup *g)
 			local->detached = false;
 	}
 	local->reviewed_commit = g->commit;
-	if (node__is_recovering(g))
+	if (local->awaited_tick != 0 && (node__is_recovering(g) || !is_awaited(g)))
 		local->awaited_tick = 0;
 	is_overdue =
 		local->state != REPLICA_ABSENT && !local->detached && local->awaited_tick != 0 &&
 		n->tick - local->awaited_tick >= BLOCKING_TIMEOUTS * (uint64_t) n->config.election_ticks;
 	local->holds_node = is_overdue && follows_log && must_keep_rows_in_step(g);
 	local->blocking = is_overdue && !local->holds_node;
-}
-
-bool node_waits_for_lost_group(const Node *n)
-{
-	for (uint32_t i = 0; i < n->n_groups; i++)
-		if (local_of(n->groups[i])->holds_node)
-			return true;
-	return false;
 }
 
 /* Whether node__needs_detached() holds back the next entry of group 1 because of this group. */
@@ -564,6 +576,14 @@ static bool blocks_schema_change(const NodeGroup *g)
 	return local_of(g)->detached && r->is_schema_change &&
 		   node__group(g->node, 1)->held_decision == decision && g->held_decision != decision &&
 		   passed_decision(g) < decision;
+}
+
+bool node_waits_for_lost_group(const Node *n)
+{
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (local_of(n->groups[i])->holds_node || blocks_schema_change(n->groups[i]))
+			return true;
+	return false;
 }
 
 static void wake_data_groups(Node *n)
@@ -686,29 +706,31 @@ bool node_is_partial(const Node *n)
 	return n->replicas->partial;
 }
 
-static bool is_retired(const NodeGroup *g, NdNodeId node)
+/* False for the additional replica of a node that keeps all data, although that has no vote. */
+static bool lacks_vote(const NodeGroup *g, NdNodeId node, bool connected)
 {
 	const GroupPlacement *placed = node__placement(g);
 	const PlacedReplica *r = placed != NULL ? placement_find(placed, node) : NULL;
-	NdNodeId voters[RAFT_MEMBERS_MAX];
+	bool is_arriving = r != NULL && r->stage == PLACED_ADDING && r->votes && connected;
 
-	if (r == NULL || r->stage != PLACED_RELEASED)
-		return false;
-	for (uint32_t i = node__group_voters(g, voters); i-- > 0;)
-		if (voters[i] == node)
-			return false;
-	return true;
+	return r != NULL && (is_arriving || !placed_is_wanted(r)) && !node__is_group_voter(g, node);
 }
 
 static void add_replica(const NodeGroup *g, NdNodeId node, bool wanted, NodeGroupReplicas *out)
 {
 	const Node *n = g->node;
 	ReplicaState state = node__reported_state(g, node);
+	bool connected = node == n->config.self || node__connected(n, node);
 
 	if (wanted || state != REPLICA_ABSENT)
 		out->replicas[out->count++] =
-			(NodeReplica){node, state, wanted, node == n->config.self || node__connected(n, node),
-						  is_retired(g, node)};
+			(NodeReplica){.node = node,
+						  .state = state,
+						  .wanted = wanted,
+						  .connected = connected,
+						  .lacks_vote = lacks_vote(g, node, connected),
+						  .votes_early = (node__last_report(g, node) & REPORT_LOADED) &&
+										 node__is_group_voter(g, node)};
 }
 
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out)
@@ -757,10 +779,20 @@ void node_set_replica_state(Node *n, NdGroupId group, ReplicaState state)
 	if (r->loading == group && state != REPLICA_COPYING)
 		r->loading = 0;
 	local->state = state;
-	local->in_step = local->has_barrier = local->detached = false;
+	local->in_step = local->has_barrier = local->detached = local->rows_complete = false;
 	r->partial |= state != REPLICA_READY;
 	r->review_due = n->changed = true;
 	if (g != NULL)
 		node__wake(g);
 	wake_data_groups(n);
+}
+
+void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete)
+{
+	NodeReplicas *r = n->replicas;
+
+	if (!can_be_placed(group) || r->local[group].rows_complete == is_complete)
+		return;
+	r->local[group].rows_complete = is_complete;
+	r->review_due = true;
 }

@@ -23,12 +23,13 @@ typedef struct NodeReplica
 	ReplicaState state; /* as that node last reported it */
 	bool wanted;		/* the placement names this node */
 	bool connected;
-	bool retired; /* it is released and has lost its vote, so the group does not depend on it */
+	bool lacks_vote;  /* it has lost its vote in a move, or has not received it yet */
+	bool votes_early; /* it is COPYING, but has all rows and a vote */
 } NodeReplica;
 
 static inline bool node_replica_counts_toward_majority(const NodeReplica *replica)
 {
-	return replica->state == REPLICA_READY && !replica->retired;
+	return (replica->state == REPLICA_READY || replica->votes_early) && !replica->lacks_vote;
 }
 
 /* One data group as this node sees it, whether or not it has a replica. */
@@ -67,7 +68,7 @@ static inline bool node_has_last_replica(const NodeGroupReplicas *group, NdNodeI
 
 /* Whether some data node lacks a group or may come to lack one. True before any rows are dropped. */
 bool node_is_partial(const Node *n);
-/* Whether a group has long had no leader and holds up the others, but must not be detached. */
+/* Whether the other groups must keep waiting for one that has long had no leader. */
 bool node_waits_for_lost_group(const Node *n);
 void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out);
 /*
@@ -77,6 +78,11 @@ void node_group_replicas(const Node *n, NdGroupId group, NodeGroupReplicas *out)
  * is delivered until the host has reported ABSENT.
  */
 void node_set_replica_state(Node *n, NdGroupId group, ReplicaState state);
+/*
+ * Report whether a COPYING group has all its rows. Such a replica can survive a recovery, replace a
+ * voter that is down, and does not hold up other loads. Each change of state resets this.
+ */
+void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete);
 /*
  * Let the other groups continue without one that is rows_blocking. The host must first report it as
  * COPYING, but keeps its rows up to date, and makes it READY again when it is in_step.

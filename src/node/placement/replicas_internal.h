@@ -20,7 +20,7 @@
 
 _Static_assert(PLACEMENT_LAST_GROUP == WIRE_DATA_GROUPS_MAX, "every data group can be placed");
 
-/* A node reports one byte for each group. These values are on the wire. */
+/* A node reports these flags for each group. The values of the low byte are on the wire. */
 #define REPORT_STATE 0x03	  /* ReplicaState */
 #define REPORT_HAS_LOG 0x04	  /* it follows the group's log, which can keep its rows up to date */
 #define REPORT_CAUGHT_UP 0x08 /* it has caught up with that log since it started or got the log */
@@ -28,6 +28,7 @@ _Static_assert(PLACEMENT_LAST_GROUP == WIRE_DATA_GROUPS_MAX, "every data group c
 #define REPORT_LEADS 0x20
 #define REPORT_CONFIGURED 0x40 /* it leads, and the group has let go of all released nodes */
 #define REPORT_REPLACING 0x80  /* its tables are about to be replaced by a node copy */
+#define REPORT_LOADED 0x100	   /* node__is_loaded() */
 
 /* What a node contributes to the decisions of healing.c. It has no padding, so it can be compared. */
 typedef struct HealingReport
@@ -64,7 +65,7 @@ typedef struct ReplicaReport
 	bool partial;	  /* the sender's placement is active, or it lacks rows */
 	bool has_ours;	  /* not on the wire: the peer was sent our newest report */
 	uint32_t last_group;
-	uint8_t groups[PLACEMENT_LAST_GROUP + 1];
+	uint16_t groups[PLACEMENT_LAST_GROUP + 1];
 	HealingReport healing;
 } ReplicaReport;
 
@@ -78,6 +79,7 @@ typedef struct LocalReplica
 	bool dropping;			 /* the host was told to drop the rows, and has not reported ABSENT */
 	bool behind_checkpoint;	 /* the tables lack entries that can no longer be applied */
 	uint64_t needed_index;	 /* a snapshot that resumes after this entry did not fit the tables */
+	bool rows_complete;		 /* node_set_rows_complete() */
 	bool caught_up;
 	uint64_t ticket_index; /* the last entry that the host was given to apply */
 	bool in_step;		   /* see NodeGroupReplicas */
@@ -153,6 +155,8 @@ bool node__has_unflushed_writes(const NodeGroup *g);
 ReplicaState node__rows_state(const NodeGroup *g);
 /* Whether the host has rows that the log cannot bring up to date. */
 bool node__rows_are_behind(const NodeGroup *g);
+/* Whether the group is COPYING, and only the host's transactions can keep it from becoming READY. */
+bool node__is_loaded(const NodeGroup *g);
 bool node__has_other_ready_replica(const NodeGroup *g);
 /* At the start: the tables are older than the checkpoint. Returns false if that is damage. */
 bool node__tolerate_old_tables(NodeGroup *g);
@@ -187,8 +191,10 @@ void node__note_configuration(NodeGroup *g);
 bool node__may_read_through(const NodeGroup *g, NdNodeId node);
 /* The node's last report, or NULL. It may be this node. */
 const ReplicaReport *node__report_of(const Node *n, NdNodeId node);
-/* The node's byte for the group, or 0 unless it is reachable and knows the group's placement. */
-uint8_t node__fresh_report(const NodeGroup *g, NdNodeId node);
+/* The node's flags for the group, or 0 unless it is reachable. */
+uint16_t node__last_report(const NodeGroup *g, NdNodeId node);
+/* The same, but also 0 unless the node knows the group's placement. */
+uint16_t node__fresh_report(const NodeGroup *g, NdNodeId node);
 /* The state of a node's rows. Rows that its log cannot keep up to date count as COPYING. */
 ReplicaState node__reported_state(const NodeGroup *g, NdNodeId node);
 /* Whether the node is reachable and has a ready replica. True for all if the group is not placed. */
@@ -240,5 +246,6 @@ bool node__is_configured(const NodeGroup *g);
 bool node__first_placed_members(const Node *n, NdGroupId group, RaftConfiguration *out);
 /* The voters of the group, in ascending order. For a remote group they come from the placement. */
 uint32_t node__group_voters(const NodeGroup *g, NdNodeId out[RAFT_MEMBERS_MAX]);
+bool node__is_group_voter(const NodeGroup *g, NdNodeId node);
 
 #endif

@@ -198,7 +198,7 @@ static bool has_ready_majority(const NodeGroup *g)
 	for (uint32_t i = 0; placed != NULL && i < placed->count; i++)
 	{
 		const PlacedReplica *replica = &placed->replicas[i];
-		uint8_t report = node__fresh_report(g, replica->node);
+		uint16_t report = node__fresh_report(g, replica->node);
 
 		if (!replica->votes || replica->stage == PLACED_ADDING || replica->stage == PLACED_RELEASED)
 			continue;

@@ -71,9 +71,6 @@ NdStatus node_recover_group(Node *n, NodeRecovery *recovery);
 /* Returns false if the group was never recovered, other than by a restore. */
 bool node_recovery_status(const Node *n, NdGroupId group, RecoveryStatus *out);
 
-/* Report whether a COPYING group has all its rows, and only waits until it is in step. */
-void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete);
-
 /*
  * Cut this node off for good, and deliver all entries of its data groups, whether or not they are
  * known to be committed. The host must first record that durably, and repeat the call at each start.

@@ -37,7 +37,6 @@ typedef struct GroupRecovery
 	uint64_t record_index; /* in group 0 */
 	bool has_result;	   /* group 0 has the report */
 	RecoveryReport report;
-	bool rows_complete; /* node_set_rows_complete() */
 
 	/* on the survivor */
 	uint64_t barrier; /* the number of its read of the sequencer; 0: none has begun */

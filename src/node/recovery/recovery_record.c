@@ -273,8 +273,7 @@ static void begin_recovery(Node *n, const RecoveryRecord *record, uint64_t recor
 								.start_index = record->request.start_index,
 								.known_commit = record->request.known_commit,
 								.requested_at = record->request.requested_at,
-								.record_index = record_index,
-								.rows_complete = recovery->rows_complete};
+								.record_index = record_index};
 	note_possible_release(n, record);
 	if (g != NULL)
 		node__wake(g);

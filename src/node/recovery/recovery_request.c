@@ -27,13 +27,6 @@ typedef enum MessageKind
 	MESSAGE_RESULT = 4
 } MessageKind;
 
-void node_set_rows_complete(Node *n, NdGroupId group, bool is_complete)
-{
-	if (group <= PLACEMENT_LAST_GROUP && (is_complete || n->replicas->recoveries != NULL) &&
-		node__recoveries(n) != NULL)
-		n->replicas->recoveries->groups[group].rows_complete = is_complete;
-}
-
 /* ---- this node's state ---- */
 
 /* Rows that a leader's snapshot has declared stale still match this node's own log. */
@@ -41,11 +34,11 @@ static bool has_usable_rows(const NodeGroup *g)
 {
 	const NodeReplicas *r = g->node->replicas;
 	const LocalReplica *local = &r->local[g->id];
-	bool is_complete = r->recoveries != NULL && r->recoveries->groups[g->id].rows_complete;
 
 	return r->current && g->stopped == NULL && !local->dropping && !local->behind_checkpoint &&
 		   !r->tables_are_discarded && raft_configuration(g->raft)->n > 0 &&
-		   (local->state == REPLICA_READY || (local->state == REPLICA_COPYING && is_complete));
+		   (local->state == REPLICA_READY ||
+			(local->state == REPLICA_COPYING && local->rows_complete));
 }
 
 /* A leader notices only after an election timeout that it has lost its majority. */

@@ -217,7 +217,7 @@ static bool is_at_risk(NdGroupId group)
 	if (!replica_status_is_placed(group))
 		return false;
 	counts = replica_status_count(group);
-	return counts.connected == counts.ready / 2 + 1;
+	return counts.connected == counts.voters / 2 + 1;
 }
 
 static void show_under_replicated_groups(StringInfo out)

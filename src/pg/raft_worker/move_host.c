@@ -70,7 +70,7 @@ static bool has_all_tables(NdGroupId group)
 	if (move_phase(group) != MOVE_LOADING)
 		return false;
 	move_progress_get(group, &progress);
-	return progress.tables_done == progress.tables_total;
+	return progress.is_counted && progress.tables_done == progress.tables_total;
 }
 
 static void publish_placement(void)

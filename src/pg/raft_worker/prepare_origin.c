@@ -165,37 +165,45 @@ static bool is_replaying_rows(Asking *a, const NodeMember *member, uint64 now_ms
 
 /* ---- majorities ---- */
 
-static bool has_replica(const NodeGroupReplicas *replicas, NdNodeId node)
+static const NodeReplica *find_counted_replica(const NodeGroupReplicas *replicas, NdNodeId node)
 {
-	for (uint32 i = 0; i < replicas->count; i++)
-		if (replicas->replicas[i].node == node)
-			return node_replica_counts_toward_majority(&replicas->replicas[i]);
-	return false;
+	for (const NodeReplica *r = replicas->replicas; r < replicas->replicas + replicas->count; r++)
+		if (r->node == node && node_replica_counts_toward_majority(r))
+			return r;
+	return NULL;
 }
 
-/* Returns a member that keeps the group from having a majority, or NULL if it has one. */
+/*
+ * Returns a member that keeps the group from having a majority, or NULL if it has one. A replica that
+ * votes early may treat a table as empty and load it again, so a ready one must agree too.
+ */
 static const NodeMember *find_missing_member(Asking *a, NdGroupId group)
 {
 	bool on_some_nodes = group != PLACEMENT_DEFAULT && node_is_partial(rw.node);
 	const NodeMember *missing = NULL;
 	NodeGroupReplicas replicas = {0};
 	uint32 agreeing = 0;
+	uint32 agreeing_early = 0;
 	uint32 all = 0;
 
 	if (on_some_nodes)
 		node_group_replicas(rw.node, group, &replicas);
 	for (const NodeMember *member = members; member < members + member_count; member++)
 	{
-		if (on_some_nodes && !member->witness ? !has_replica(&replicas, member->node)
-											  : member->role != RAFT_VOTER)
+		const NodeReplica *replica = find_counted_replica(&replicas, member->node);
+
+		if (on_some_nodes && !member->witness ? replica == NULL : member->role != RAFT_VOTER)
 			continue;
 		all++;
 		if (agrees(a, member))
+		{
 			agreeing++;
+			agreeing_early += replica != NULL && replica->votes_early;
+		}
 		else if (missing == NULL || refuses(a, member))
 			missing = member;
 	}
-	return 2 * agreeing > all ? NULL : missing;
+	return 2 * agreeing > all && agreeing > agreeing_early ? NULL : missing;
 }
 
 /* ---- the decision ---- */

@@ -13,7 +13,8 @@
  *    can serve the group, it aborts them.
  * 5. Overlapping transactions cannot keep a group under-replicated for ever (moves__is_starved()).
  * 6. An urgent switch shares the locks that the applier holds for other nodes. Those last until their
- *    transaction is applied, which can need this group to be gone.
+ *    transaction is applied, which can need this group to be gone, or to be back. For the same reason,
+ *    a group that no other replica serves does not wait for the prepared schema changes.
  */
 #include "moves_internal.h"
 
@@ -38,6 +39,7 @@
 #define REMEMBERED_TABLES 32
 #define WAITS_PER_ATTEMPT 3
 #define UNSERVED_MS 200 /* a backend that waits for a replica says so much more often */
+#define RETURNING "The table's data group is returning to service on this node."
 
 /*
  * The tables that were busy in earlier attempts, the latest first. Locking those first converges on
@@ -174,7 +176,8 @@ void locality_at_xact(XactEvent event)
 }
 
 /* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
-static void lock_tables(const MoveTask *task, const List *tags, const char *abort_reason)
+static void lock_tables(const MoveTask *task, const List *tags, bool urgent,
+						const char *abort_reason)
 {
 	int wait_ms = task->lock_wait_ms;
 	TimestampTz end =
@@ -182,6 +185,7 @@ static void lock_tables(const MoveTask *task, const List *tags, const char *abor
 	ListCell *cell;
 
 	is_switcher = true;
+	pg_atomic_write_u32(&move_shared->switch_is_urgent, urgent);
 	pg_atomic_write_u32(&move_shared->switcher, pg_procno(MyProc) + 1);
 	foreach (cell, tags)
 	{
@@ -189,9 +193,7 @@ static void lock_tables(const MoveTask *task, const List *tags, const char *abor
 
 		if (abort_reason != NULL)
 			eviction_abort_holders(lfirst(cell), abort_reason);
-		if (task->is_starved ? moves__force_lock(lfirst(cell))
-							 : moves__try_lock(lfirst(cell), AccessExclusiveLock,
-											   (int) Max(1, Min(wait_ms, left_ms))))
+		if (moves__try_table_lock(task, lfirst(cell), (int) Max(1, Min(wait_ms, left_ms))))
 			continue;
 		remember_busy_table(lfirst(cell));
 		moves__raise_busy(lfirst(cell));
@@ -232,6 +234,8 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 {
 	uint32 marked_count;
 
+	if (!urgent)
+		moves__await_blocker(task, NULL);
 	/* A schema change may itself be waiting until the driver learns that the rows are gone. */
 	if (!close_schema_gate(task->lock_wait_ms) && !urgent)
 		moves__raise_busy(NULL);
@@ -244,9 +248,7 @@ void moves__make_remote(MoveTask *task, MovePhase phase, bool urgent)
 		foreach (cell, databases)
 			moves__run_task(lfirst_oid(cell), task);
 	}
-	is_switcher = true;
-	pg_atomic_write_u32(&move_shared->switch_is_urgent, urgent);
-	lock_tables(task, list_all_tables(task, &marked_count),
+	lock_tables(task, list_all_tables(task, &marked_count), urgent,
 				urgent && !lets_readers_finish()
 					? "This node's replica of the table is out of date."
 					: NULL);
@@ -285,18 +287,22 @@ static bool is_served_elsewhere(NdGroupId group)
 
 bool moves__make_local(MoveTask *task)
 {
+	LOCKTAG gate = held_rows_schema_gate();
 	uint32 marked_count;
 	List *tags;
+	bool urgent;
 
+	if (is_served_elsewhere(task->group))
+		moves__await_blocker(task, NULL);
+	else if (task->last_sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE)
+		eviction_abort_holders(&gate, RETURNING);
 	if (!close_schema_gate(task->lock_wait_ms))
 		moves__raise_busy(NULL);
 	tags = list_all_tables(task, &marked_count);
 	if (marked_count < (uint32) list_length(tags))
 		return false;
-	lock_tables(task, tags,
-				is_served_elsewhere(task->group)
-					? NULL
-					: "The table's data group is returning to service on this node.");
+	urgent = !is_served_elsewhere(task->group);
+	lock_tables(task, tags, urgent, urgent ? RETURNING : NULL);
 	moves__record_watermark(task->group, nodedb_watermark(task->group));
 	moves__record_voided_entries(task->group, nodedb_watermark(task->group));
 	move_state_store(task->group, MOVE_READY, 0);

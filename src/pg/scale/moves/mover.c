@@ -53,6 +53,7 @@ typedef struct GroupWork
 
 static GroupWork groups[ENTRY_GROUPS_MAX + 1];
 static MoveTask task;
+static TimestampTz progressed_at = 0; /* in any group */
 
 /* ---- schema changes of this node's sessions ---- */
 
@@ -92,6 +93,7 @@ static void count_tables(void)
 	ListCell *cell;
 
 	move_progress_get(task.group, &progress);
+	progress.is_counted = true;
 	progress.tables_done = progress.tables_total = 0;
 	progress.bytes_done = progress.bytes_total = 0;
 	task.run = moves__list_tables;
@@ -213,6 +215,7 @@ static void run_step(GroupWork *work)
 	else if (phase == MOVE_ALIGNING)
 	{
 		moves__align(&task);
+		move_progress_set(group, &(MoveProgress){0});
 		move_state_store(group, MOVE_LOADING, new_attempt());
 	}
 	else
@@ -299,6 +302,8 @@ static void take_step(NdGroupId group, MemoryContext context)
 		.group = group,
 		.attempt = pg_atomic_read_u64(&move_shared->groups[group].attempt),
 		.lock_wait_ms = Min(LOCK_WAIT_MS_MAX, LOCK_WAIT_MS * (1 + work->failures)),
+		.has_other_work =
+			!TimestampDifferenceExceeds(progressed_at, GetCurrentTimestamp(), IDLE_MS),
 		.last_sqlerrcode = work->last_sqlerrcode,
 	};
 	pgstat_report_activity(STATE_RUNNING, psprintf("moving the rows of data group %u", group));
@@ -314,6 +319,7 @@ static void take_step(NdGroupId group, MemoryContext context)
 	/* The steps that lead back to a failed one must not reset its backoff. */
 	if (move_phase(group) != old || task.made_progress)
 	{
+		progressed_at = GetCurrentTimestamp();
 		work->failures = work->last_sqlerrcode = 0;
 		moves__forget_starvation(&work->starvation);
 		if (!work->disk_is_full)

@@ -22,7 +22,8 @@ typedef struct MoveTask
 	NdGroupId group;
 	uint64 attempt;
 	int lock_wait_ms;
-	bool is_starved;	 /* tables are locked with moves__force_lock() */
+	bool is_starved;	 /* the holders of tables are aborted if they do not finish soon */
+	bool has_other_work; /* the mover has just made progress, so it waits for no known blocker */
 	int last_sqlerrcode; /* of the group's previous step; 0 if that succeeded */
 	bool done;			 /* result: nothing is left to do in this database */
 	bool made_progress;	 /* result: a table has been loaded */
@@ -38,7 +39,7 @@ typedef struct MoveTask
 
 /*
  * Run task->run in a database. The caller is in a transaction. For the current database that same
- * transaction is used.
+ * transaction is used. A database that has been dropped counts as having no tables.
  */
 extern void moves__run_task(Oid database, MoveTask *task);
 
@@ -57,8 +58,14 @@ extern void moves__unmark_tables(MoveTask *task);
 
 /* Returns false after `wait_ms`. Nothing else is rolled back then. */
 extern bool moves__try_lock(const LOCKTAG *tag, LOCKMODE mode, int wait_ms);
-/* The same for a table in ACCESS EXCLUSIVE mode. It aborts the holders that do not finish soon. */
-extern bool moves__force_lock(const LOCKTAG *tag);
+/* The same for one of the group's tables, in ACCESS EXCLUSIVE mode. A failure notes a *blocker*. */
+extern bool moves__try_table_lock(const MoveTask *task, const LOCKTAG *tag, int wait_ms);
+/*
+ * While the group's blocker holds its table, a request for that lock would only stall other sessions.
+ * So wait briefly for its transaction instead, and call moves__raise_busy() if it is still open.
+ * Unless `table` is NULL, the blockers of other tables are ignored.
+ */
+extern void moves__await_blocker(const MoveTask *task, const LOCKTAG *table);
 /* Raises the error that the step must be repeated because of a lock. `table` may be NULL. */
 pg_noreturn extern void moves__raise_busy(const LOCKTAG *table);
 /* Record that the group's tables show its log up to its watermark, even if no ticket did that. */

@@ -17,6 +17,7 @@
 #include "util/catalog_scan.h"
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
+#include "state/worker/databases_run.h"
 #include "state/worker/worker_settings.h"
 
 #include "access/heapam.h"
@@ -60,14 +61,25 @@ static void run_in_task_worker(void *arg)
 	task->run(task);
 }
 
+static void forget_listed_tables(MoveTask *task)
+{
+	task->count = task->marked_count = 0;
+	task->bytes = task->marked_bytes = 0;
+}
+
 void moves__run_task(Oid database, MoveTask *task)
 {
 	task->done = false;
 	LockTimeout = task->lock_wait_ms;
 	if (database == MyDatabaseId)
 		task->run(task);
-	else
-		databases_run(database, run_in_task_worker, task, sizeof(*task));
+	else if (!databases_run_unless_dropped(WORKER_DATABASE_TASK, database, run_in_task_worker, task,
+										   sizeof(*task)))
+	{
+		forget_listed_tables(task);
+		task->after = InvalidOid;
+		task->done = true;
+	}
 }
 
 /* ---- locks ---- */
@@ -92,7 +104,8 @@ static void end_eviction(int code, Datum arg)
 	eviction_end();
 }
 
-bool moves__force_lock(const LOCKTAG *tag)
+/* This aborts the holders that do not finish soon. */
+static bool force_lock(const LOCKTAG *tag)
 {
 	volatile bool is_locked;
 
@@ -104,6 +117,49 @@ bool moves__force_lock(const LOCKTAG *tag)
 	PG_END_ENSURE_ERROR_CLEANUP(end_eviction, (Datum) 0);
 	eviction_end();
 	return is_locked;
+}
+
+bool moves__try_table_lock(const MoveTask *task, const LOCKTAG *tag, int wait_ms)
+{
+	MoveGroup *group = &move_shared->groups[task->group];
+
+	if (task->is_starved ? force_lock(tag) : moves__try_lock(tag, AccessExclusiveLock, wait_ms))
+		return true;
+	group->blocker = *GetLockConflicts(tag, AccessExclusiveLock, NULL);
+	group->blocked_table = *tag;
+	return false;
+}
+
+static bool is_still_blocked(const MoveGroup *group)
+{
+	if (!VirtualTransactionIdIsValid(group->blocker))
+		return false;
+	for (const VirtualTransactionId *holder =
+			 GetLockConflicts(&group->blocked_table, AccessExclusiveLock, NULL);
+		 VirtualTransactionIdIsValid(*holder); holder++)
+		if (VirtualTransactionIdEquals(*holder, group->blocker))
+			return true;
+	return false;
+}
+
+static void await_transaction(void *id)
+{
+	(void) VirtualXactLock(*(VirtualTransactionId *) id, true);
+}
+
+/* The wait shows the deadlock detector why a caller of move_replica() cannot continue. */
+void moves__await_blocker(const MoveTask *task, const LOCKTAG *table)
+{
+	MoveGroup *group = &move_shared->groups[task->group];
+
+	if (task->is_starved ||
+		(table != NULL && memcmp(table, &group->blocked_table, sizeof(LOCKTAG)) != 0) ||
+		!is_still_blocked(group))
+		return;
+	LockTimeout = task->lock_wait_ms;
+	if (task->has_other_work ||
+		!subtransaction_try(await_transaction, subtransaction_is_lock_failure, &group->blocker))
+		moves__raise_busy(&group->blocked_table);
 }
 
 void moves__raise_busy(const LOCKTAG *table)
@@ -157,8 +213,7 @@ void moves__list_tables(MoveTask *task)
 	List *relids = moves__group_tables(task->group);
 	ListCell *cell;
 
-	task->count = task->marked_count = 0;
-	task->bytes = task->marked_bytes = 0;
+	forget_listed_tables(task);
 	foreach (cell, relids)
 	{
 		Oid relid = lfirst_oid(cell);
@@ -282,19 +337,16 @@ bool moves__empty_table(const MoveTask *task, Oid relid)
 	Relation rel = try_table_open(relid, AccessShareLock);
 	/* Sharding may have made it a partitioned table since it was listed. */
 	bool is_empty = rel == NULL || !RELKIND_HAS_STORAGE(rel->rd_rel->relkind) || !has_pages(rel);
+	LOCKTAG tag;
 
 	if (rel != NULL)
 		table_close(rel, AccessShareLock);
 	if (is_empty)
 		return false;
-	if (task->is_starved)
-	{
-		LOCKTAG tag;
-
-		SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
-		if (!moves__force_lock(&tag))
-			moves__raise_busy(&tag);
-	}
+	SET_LOCKTAG_RELATION(tag, MyDatabaseId, relid);
+	moves__await_blocker(task, &tag);
+	if (!moves__try_table_lock(task, &tag, task->lock_wait_ms))
+		moves__raise_busy(&tag);
 	rel = try_table_open(relid, AccessExclusiveLock);
 	if (rel == NULL)
 		return true;

@@ -10,6 +10,7 @@
 
 #include "shmem.h"
 #include "state/member/serving.h"
+#include "state/replica/move_state.h"
 #include "state/worker/workers.h"
 
 #include "miscadmin.h"
@@ -118,6 +119,7 @@ static bool delays_commits(const PGPROC *proc)
 	WorkerKind kind = worker_kind_of(proc->pid);
 
 	return kind == WORKER_APPLIER || kind == WORKER_BULK_APPLIER ||
+		   (kind == WORKER_DATABASE_TASK && move_any_is_urgent()) ||
 		   (pg_backend(proc) >= 0 && nodedb_slots[pg_backend(proc)].pid == proc->pid &&
 			slot_state(pg_atomic_read_u64(&nodedb_slots[pg_backend(proc)].word)) == SLOT_GRANTED);
 }

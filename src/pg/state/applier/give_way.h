@@ -3,8 +3,8 @@
  *
  * No cluster lock can keep the appliers away from a system catalog, from nodedb's own tables or from
  * a whole database without stopping the writers of all nodes. Work that locks one of those announces
- * itself instead, and the guard cancels it when an applier or a backend with a ticket has waited
- * for it for 100 ms.
+ * itself instead, and the guard cancels it when an applier, a backend with a ticket or an urgent
+ * task of the mover has waited for it for 100 ms.
  */
 #ifndef NODEDB_GIVE_WAY_H
 #define NODEDB_GIVE_WAY_H

@@ -286,6 +286,24 @@ bool move_is_needed(NdGroupId group)
 	return true;
 }
 
+static bool is_urgent(NdGroupId group)
+{
+	NodeGroupReplicas replicas;
+
+	if (move_phase(group) != MOVE_READY || !move_is_needed(group))
+		return false;
+	replicas_get(group, &replicas);
+	return replicas.rows_stale || !replicas.has_log || replicas.rows_blocking;
+}
+
+bool move_any_is_urgent(void)
+{
+	for (NdGroupId group = 2; group < pg_atomic_read_u32(&nodedb_shared->n_groups); group++)
+		if (is_urgent(group))
+			return true;
+	return false;
+}
+
 /* ---- progress ---- */
 
 void move_progress_get(NdGroupId group, MoveProgress *out)

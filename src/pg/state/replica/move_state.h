@@ -17,6 +17,8 @@
 #include "replicas.h"
 #include "shmem.h"
 
+#include "storage/lock.h"
+
 #define MOVE_JOURNAL_DIRECTORY "base/pgsql_tmp"
 #define MOVE_JOURNAL_FILE MOVE_JOURNAL_DIRECTORY "/pgsql_tmp_nodedb_move"
 #define MOVE_ERROR_BYTES 256
@@ -36,6 +38,7 @@ typedef enum MovePhase
 typedef struct MoveProgress
 {
 	NdNodeId source; /* 0: none */
+	bool is_counted; /* the totals belong to this attempt; not sent to other nodes */
 	uint32 tables_done;
 	uint32 tables_total;
 	uint64 bytes_done;			  /* of heap files, without indexes and TOAST tables */
@@ -51,6 +54,9 @@ typedef struct MoveGroup
 	MoveProgress progress;	  /* under MoveShared.lock */
 	/* backends: when one last found no replica to serve it, as a TimestampTz */
 	pg_atomic_uint64 unserved_at;
+	/* the mover and its tasks: the transaction that last kept them from locking a table */
+	VirtualTransactionId blocker;
+	LOCKTAG blocked_table;
 } MoveGroup;
 
 /* The progress that another node has reported last. */
@@ -149,6 +155,11 @@ static inline bool move_group_is_applied(NdGroupId group)
 
 /* Whether the group's phase differs from what the driver wants. */
 extern bool move_is_needed(NdGroupId group);
+/*
+ * Whether this node cannot continue until the mover has made some ready group remote. The mover's
+ * tasks must then be able to connect to all databases.
+ */
+extern bool move_any_is_urgent(void);
 
 extern void move_progress_get(NdGroupId group, MoveProgress *out);
 /* The same for any node. Returns false if that node has not reported work on the group lately. */

@@ -84,13 +84,15 @@ ReplicaCounts replica_status_count(NdGroupId group)
 
 		if (!node_replica_counts_toward_majority(replica))
 			continue;
-		counts->ready++;
+		counts->voters++;
 		counts->connected += replica->connected;
+		counts->serving += replica->connected && replica->state == REPLICA_READY;
 	}
 	/* A node that keeps all data votes only while there are too few others. */
-	if (regular.ready >= replica_status_factor() && replica_status_factor() > 0)
+	if (regular.voters >= replica_status_factor() && replica_status_factor() > 0)
 		return regular;
-	return (ReplicaCounts){regular.ready + extra.ready, regular.connected + extra.connected};
+	return (ReplicaCounts){regular.voters + extra.voters, regular.connected + extra.connected,
+						   regular.serving + extra.serving};
 }
 
 bool replica_status_is_unavailable(NdGroupId group)
@@ -100,13 +102,13 @@ bool replica_status_is_unavailable(NdGroupId group)
 	if (!replica_status_is_placed(group))
 		return false;
 	counts = replica_status_count(group);
-	return counts.connected <= counts.ready / 2;
+	return counts.connected <= counts.voters / 2;
 }
 
 bool replica_status_is_under_replicated(NdGroupId group)
 {
 	return replica_status_is_placed(group) &&
-		   replica_status_count(group).connected < replica_status_factor();
+		   replica_status_count(group).serving < replica_status_factor();
 }
 
 bool replica_status_is_sole_survivor(NdGroupId group)
@@ -117,7 +119,7 @@ bool replica_status_is_sole_survivor(NdGroupId group)
 		 r < status->recoveries + status->recovery_count; r++)
 		if (r->group == group)
 			return r->survivor == nodedb_shared->self && replica_status_has_lost_parts(r) &&
-				   replica_status_count(group).ready == 1;
+				   replica_status_count(group).voters == 1;
 	return false;
 }
 

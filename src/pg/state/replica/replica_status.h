@@ -41,8 +41,9 @@ typedef struct ReplicaStatus
 /* The voting replicas of a data group. */
 typedef struct ReplicaCounts
 {
-	uint32 ready;
-	uint32 connected; /* of the ready ones, including this node */
+	uint32 voters;	  /* that have all rows */
+	uint32 connected; /* of those, including this node */
+	uint32 serving;	  /* of the connected ones, those that are ready for sessions */
 } ReplicaCounts;
 
 /* The committed replication factor, or 0 if every node holds every group. */

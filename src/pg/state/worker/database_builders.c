@@ -6,6 +6,7 @@
 #include "database_workers.h"
 #include "state/member/databases.h"
 #include "state/member/serving.h"
+#include "state/replica/move_state.h"
 #include "util/monotonic.h"
 #include "worker_slots.h"
 
@@ -203,7 +204,7 @@ static bool cannot_wait(const PGPROC *proc, Oid template, bool order_stands)
 		return true;
 	if (database_workers_next_ticket(&ticket, &database) && database == template)
 		return true;
-	return order_stands && kind == WORKER_DATABASE_TASK;
+	return kind == WORKER_DATABASE_TASK && (order_stands || move_any_is_urgent());
 }
 
 static bool must_end(Builder *builder, uint64 now_ms, bool order_stands)
