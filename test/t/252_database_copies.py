@@ -81,6 +81,34 @@ def replica_moves_after_the_copy(c):
 
 
 @test
+def the_mover_skips_no_database_when_others_come_and_go(c):
+    def has_reached_kept():
+        database = local(c, leaving, "SELECT min(datname) FROM nodedb.stop_events"
+                         " JOIN pg_stat_activity USING (pid)")
+        if database not in (None, "kept"):
+            release(c, leaving, "move-emptied")
+        return database == "kept"
+
+    leaving, target = replicas.holders(c, GROUP)[0], replicas.node_without(c, GROUP)
+    c.execute(1, "CREATE DATABASE earlier")
+    c.execute(1, "CREATE DATABASE kept TEMPLATE pattern")
+    for sql in ("CREATE TABLE u AS TABLE t", "SELECT nodedb.place_table('u', %d)" % GROUP):
+        c.execute(1, sql, database="kept")
+    stop_applier(c, leaving, "move-emptied")
+    with Session(c, target) as mover:
+        mover.start("SELECT nodedb.move_replica(%d, nodedb.node_id('node%d'),"
+                    " nodedb.node_id('node%d'))" % (GROUP, leaving, target))
+        poll("the mover to empty the first table", has_reached_kept, SECONDS)
+        stop_applier(c, leaving, "")
+        c.execute(1, "DROP DATABASE earlier")
+        c.execute(1, "CREATE DATABASE later")
+        release(c, leaving, "move-emptied")
+        equal(mover.end(), "ok")
+    replicas.wait_settled(c)
+    replicas.check_stored(c, "kept")
+
+
+@test
 def a_new_group_does_not_wait_for_the_copy(c):
     """A node without a replica of it must visit all databases before it applies more."""
     with copying(c, "grown"):

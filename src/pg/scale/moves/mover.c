@@ -43,12 +43,12 @@ typedef struct GroupWork
 	int last_sqlerrcode;
 	TimestampTz retry_at;
 	MoveStarvation starvation;
-	int databases_done; /* in this phase, by position in databases_list() */
-	int database_count; /* the length of that list */
-	bool counted;		/* the progress has the totals */
-	bool has_marks;		/* it is ready, but the marks remain */
-	bool disk_is_full;	/* the attempt is given up */
-	uint64 free_bytes;	/* when the attempt began; 0: not known */
+	MovePhase phase; /* to which databases_done belongs */
+	List *databases_done;
+	bool counted;	   /* the progress has the totals */
+	bool has_marks;	   /* it is ready, but the marks remain */
+	bool disk_is_full; /* the attempt is given up */
+	uint64 free_bytes; /* when the attempt began; 0: not known */
 } GroupWork;
 
 static GroupWork groups[ENTRY_GROUPS_MAX + 1];
@@ -67,22 +67,44 @@ void moves_at_xact(XactEvent event)
 
 /* ---- steps ---- */
 
-/* Returns true once the function has nothing left to do in any database. */
+static void forget_done_databases(GroupWork *work)
+{
+	list_free(work->databases_done);
+	work->databases_done = NIL;
+}
+
+/* The applier can change a phase too. */
+static void follow_phase(GroupWork *work)
+{
+	MovePhase phase = move_phase(task.group);
+
+	if (work->phase != phase)
+		forget_done_databases(work);
+	work->phase = phase;
+}
+
+/*
+ * Returns true once the function has nothing left to do in any database. Databases can be created and
+ * dropped between two calls.
+ */
 static bool run_in_next_database(GroupWork *work, void (*run)(MoveTask *task))
 {
-	List *databases = databases_list();
+	ListCell *cell;
 
-	if (work->database_count != list_length(databases))
-		work->databases_done = 0;
-	work->database_count = list_length(databases);
-	if (work->databases_done < list_length(databases))
+	foreach (cell, databases_list())
 	{
+		MemoryContext caller;
+
+		if (list_member_oid(work->databases_done, lfirst_oid(cell)))
+			continue;
 		task.run = run;
-		moves__run_task(list_nth_oid(databases, work->databases_done), &task);
-		work->databases_done += task.done;
+		moves__run_task(lfirst_oid(cell), &task);
+		caller = MemoryContextSwitchTo(TopMemoryContext);
+		if (task.done)
+			work->databases_done = lappend_oid(work->databases_done, lfirst_oid(cell));
+		MemoryContextSwitchTo(caller);
 		return false;
 	}
-	work->databases_done = 0;
 	return true;
 }
 
@@ -127,7 +149,6 @@ static void leave_ready(GroupWork *work, const NodeGroupReplicas *replicas)
 		moves__make_remote(&task, MOVE_LOADING, true);
 	}
 	work->has_marks = false;
-	work->databases_done = 0;
 }
 
 /* The new files of an emptied table's indexes need space before the old files are deleted. */
@@ -166,12 +187,10 @@ static void continue_loading(GroupWork *work, const NodeGroupReplicas *replicas)
 	{
 		wait_for_open_tickets();
 		work->has_marks = work->counted = moves__make_local(&task);
+		forget_done_databases(work);
 	}
 	else
-	{
-		work->databases_done = work->database_count;
 		work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), POLL_MS);
-	}
 }
 
 static void run_step(GroupWork *work)
@@ -181,6 +200,7 @@ static void run_step(GroupWork *work)
 	NodeGroupReplicas replicas;
 	bool wanted;
 
+	follow_phase(work);
 	replicas_get(group, &replicas);
 	wanted = replicas.rows_wanted && !replicas.rows_stale;
 	task.is_starved =
@@ -206,10 +226,7 @@ static void run_step(GroupWork *work)
 		work->free_bytes = automatic_moves_free_bytes();
 	}
 	else if (!wanted || work->disk_is_full)
-	{
 		move_state_store(group, MOVE_DROPPING, 0);
-		work->databases_done = 0;
-	}
 	else if (!replicas.has_log) /* as after a restart, until the driver has read the placement */
 		work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), POLL_MS);
 	else if (phase == MOVE_ALIGNING)
@@ -279,6 +296,7 @@ static void note_new_phase(GroupWork *work, MovePhase old)
 {
 	MovePhase phase = move_phase(task.group);
 
+	follow_phase(work);
 	if (phase == MOVE_ABSENT && work->disk_is_full)
 		work->retry_at = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), DISK_FULL_RETRY_MS);
 	if (phase == MOVE_READY)
