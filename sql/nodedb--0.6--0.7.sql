@@ -552,6 +552,27 @@ CREATE FUNCTION shard_of(relation regclass, value anycompatible) RETURNS int
 	AS 'MODULE_PATHNAME', 'nodedb_shard_of' LANGUAGE C STABLE;
 COMMENT ON FUNCTION shard_of IS 'Returns a value''s shard number. See nodedb.shards.';
 
+-- Given a table's OID, pg_get_expr() would wait for a schema change of that table.
+CREATE OR REPLACE VIEW shards AS
+	WITH holders AS MATERIALIZED (
+		SELECT group_id, array_agg(node_id ORDER BY node_id) AS nodes,
+			   bool_or(n.is_self) AS is_local
+		FROM show_replicas() r JOIN show_nodes() n USING (node_id)
+		WHERE r.state IN ('ready', 'leaving') GROUP BY group_id)
+	SELECT coalesce(pg_partition_root(c.oid), c.oid)::regclass AS table_name,
+		   substring(pg_get_expr(c.relpartbound, 0) FROM 'remainder ([0-9]+)')::int AS shard,
+		   c.oid::regclass AS shard_name, table_group(c.oid) AS group_id, g.leader,
+		   greatest(c.reltuples, 0)::bigint AS rows,
+		   CASE WHEN h.is_local IS NOT FALSE THEN pg_total_relation_size(c.oid) END AS bytes,
+		   h.nodes, h.is_local,
+		   EXISTS (SELECT FROM pg_seclabel l
+				   WHERE (l.objoid, l.classoid, l.provider, l.label)
+						 = (c.oid, c.tableoid, 'nodedb', 'reference')) AS is_reference
+	FROM pg_class c JOIN pg_am a ON a.oid = c.relam AND a.amname = 'nodedb'
+		 LEFT JOIN groups g ON g.group_id = table_group(c.oid)
+		 LEFT JOIN holders h ON h.group_id = table_group(c.oid)
+	WHERE c.relkind = 'r' AND c.relnamespace <> 'nodedb'::regnamespace ORDER BY 1, 2, 3;
+
 -- Unlike pg_partition_tree(), this keeps no locks, of which a whole schema would need too many.
 CREATE FUNCTION table_tree(relation regclass) RETURNS SETOF oid
 	LANGUAGE sql STABLE STRICT ROWS 10 SET search_path = pg_catalog, pg_temp AS $$

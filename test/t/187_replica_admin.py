@@ -281,6 +281,27 @@ def a_move_lets_a_reindex_pass_that_was_already_waiting_for_the_caller(c):
 
 
 @test
+def the_views_do_not_wait_for_a_schema_change(c):
+    arrange(c)
+    c.execute(1, "CREATE TABLE wide (id int PRIMARY KEY, body text)")
+    c.execute(1, "SELECT nodedb.create_distributed_table('wide', 'id', 4)")
+    c.execute(1, "ALTER TABLE wide ALTER body SET STORAGE EXTERNAL")
+    c.execute(1, "INSERT INTO wide SELECT i, repeat('x', 9000) FROM generate_series(1, 40) i")
+    c.execute(2, "VACUUM wide")
+    equal(c.value(2, "SELECT bool_and(bytes = pg_total_relation_size(shard_name))"
+                     " FROM nodedb.shards WHERE table_name = 'wide'::regclass"), "t")
+    with c.connect(1) as migration:
+        migration.execute("BEGIN; ALTER TABLE wide ADD note text; TRUNCATE two")
+        for node in c:
+            with c.connect(node) as admin:
+                admin.execute("SET lock_timeout = '1ms'")
+                equal(len(admin.execute("SELECT * FROM nodedb.replicas")), len(replicas.states(c)))
+                equal([row[1] for row in admin.execute("SELECT * FROM nodedb.shards")
+                       if row[0] == "wide"], ["0", "1", "2", "3"])
+    c.execute(1, "DROP TABLE wide")
+
+
+@test
 def status_does_not_wait_for_the_applier(c):
     arrange(c)
     c.execute(1, "CREATE TABLE lagging (id int)")

@@ -26,6 +26,7 @@
 #include "state/replica/replicas.h"
 #include "state/replica/size_notes.h"
 #include "util/catalog_scan.h"
+#include "util/relation_files.h"
 #include "util/rights.h"
 
 #include "access/relation.h"
@@ -221,18 +222,27 @@ static int64 measure_relation(Oid relid, SizeQuestion question)
 	return bytes;
 }
 
+/* The views must answer during a schema change, because they show which moves it delays. */
+static int64 measure_for_view(Oid relid, bool is_shown)
+{
+	int64 bytes = relation_files_total_bytes(relid);
+
+	if (is_shown && !rights_are_nodedbs())
+		tid_pages_reported(relid, bytes / BLCKSZ);
+	return bytes;
+}
+
 static Datum answer_call(FunctionCallInfo fcinfo, SizeFunction function, ForkNumber fork)
 {
 	SizeQuestion question = {function, fork};
-	bool is_local =
-		rights_are_nodedbs() || (function == SIZE_IN_TOTAL && sizes_call_is_local(fcinfo));
-	int64 bytes = is_local ? sizes_measure_here(PG_GETARG_OID(0), question)
-						   : measure_relation(PG_GETARG_OID(0), question);
+	int64 bytes;
 
+	if (function == SIZE_IN_TOTAL && sizes_call_is_local(fcinfo))
+		PG_RETURN_INT64(measure_for_view(PG_GETARG_OID(0), sizes_call_is_shown(fcinfo)));
+	bytes = rights_are_nodedbs() ? sizes_measure_here(PG_GETARG_OID(0), question)
+								 : measure_relation(PG_GETARG_OID(0), question);
 	if (bytes == SIZE_MISSING)
 		PG_RETURN_NULL();
-	if (is_local && !rights_are_nodedbs() && sizes_call_is_shown(fcinfo))
-		tid_pages_reported(PG_GETARG_OID(0), bytes / BLCKSZ);
 	PG_RETURN_INT64(bytes);
 }
 

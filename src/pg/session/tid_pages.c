@@ -14,6 +14,7 @@
 #include "state/replica/replica_status.h"
 #include "state/replica/size_notes.h"
 #include "state/worker/workers.h"
+#include "util/relation_files.h"
 #include "util/type_oid_range.h"
 
 #include "access/htup_details.h"
@@ -26,8 +27,6 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
-
-#include <sys/stat.h>
 
 #define MARKED_ANSWER_MS 5000 /* a batch waits this long only once, because it then fails */
 #define UNMARKED_ANSWER_MS 1000
@@ -118,25 +117,7 @@ void tid_pages_estimated(Oid relid, uint64 pages)
 
 /* ---- pg_class.relpages (invariant 4) ---- */
 
-/* A scan of pg_class must not wait for a table's lock, without which the storage manager is unsafe. */
-static int64 count_file_pages(const FormData_pg_class *form)
-{
-	const char *directory = GetDatabasePath(
-		MyDatabaseId, OidIsValid(form->reltablespace) ? form->reltablespace : MyDatabaseTableSpace);
-	const char *path = psprintf("%s/%u", directory, form->relfilenode);
-	struct stat file;
-	int64 pages = 0;
-
-	for (int segment = 1; stat(path, &file) == 0; segment++)
-	{
-		pages += file.st_size / BLCKSZ;
-		if (file.st_size / BLCKSZ < RELSEG_SIZE)
-			break;
-		path = psprintf("%s/%u.%d", directory, form->relfilenode, segment);
-	}
-	return pages;
-}
-
+/* A scan of pg_class must not wait for a table's lock. */
 static int64 count_copy_pages(Oid relid)
 {
 	FormData_pg_class form;
@@ -151,7 +132,8 @@ static int64 count_copy_pages(Oid relid)
 		page_marks_await_group(group);
 	}
 	AcceptInvalidationMessages(); /* the table may have a new file */
-	return nodedb_pg_class(relid, &form) ? count_file_pages(&form) : 0;
+	return nodedb_pg_class(relid, &form) ? relation_files_fork_bytes(&form, MAIN_FORKNUM) / BLCKSZ
+										 : 0;
 }
 
 int32 tid_pages_correct_relpages(Oid relid, int32 stored)
