@@ -451,6 +451,12 @@ commit_raise_failed(NdStatus reason)
 				(errcode(ERRCODE_DISK_FULL),
 				 errmsg("could not write to the replicated log: no space left on device"),
 				 errhint("The transaction had no effect. Free up space on the log disk (nodedb.directory).")));
+	if (reason == ND_COMPACTED)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access because a data group's log was replaced"),
+				 errdetail("The transaction had no effect. The group was recovered, or this node fell too far behind in it."),
+				 errhint("Retry the transaction.")));
 	if (nodedb_sqlstate(reason) == ERRCODE_CANNOT_CONNECT_NOW && serving_lacks_sequencer())
 		ereport(ERROR,
 				(errcode(ERRCODE_CANNOT_CONNECT_NOW),
