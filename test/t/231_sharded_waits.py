@@ -222,6 +222,19 @@ def overlapping_readers_do_not_starve_the_rename_of_an_index(c):
 
 
 @long_test
+def the_rename_of_a_schema_follows_the_order_in_which_clients_use_its_tables(c):
+    make(c, "CREATE SCHEMA shop; CREATE TABLE shop.a (n int); CREATE TABLE shop.b (n int);"
+            " CREATE TABLE shop.c (n int)")
+    for order, names in ("cba", ("shop", "store")), ("abc", ("store", "shop")):
+        inserts = "".join("INSERT INTO %s VALUES (1); SELECT pg_sleep(0.02);" % t for t in order)
+        with Load(c, [1, 1, 2, 2, 3, 3], "SET search_path = shop, store; " + inserts) as load, \
+                Session(c, 1) as session:
+            load.advance(2)
+            equal(session.start("ALTER SCHEMA %s RENAME TO %s" % names).end(2 * SECONDS), "ok")
+            load.advance(2)
+
+
+@long_test
 def reindex_needs_privileges_only_on_the_named_table(c):
     make(c, "CREATE ROLE keeper; CREATE TABLE mixed (id int PRIMARY KEY) PARTITION BY LIST (id);"
          " CREATE TABLE mixed_1 PARTITION OF mixed FOR VALUES IN (1);"

@@ -3,9 +3,10 @@
  *
  * Invariants:
  * 1. The backend waits only briefly while it holds one of the tables. If the next one stays busy, it
- *    releases them all, waits for that one, and begins again.
+ *    releases them all, waits for that one, and begins again with it, unless it has a parent. The
+ *    order thus approaches the one in which transactions use the tables.
  * 2. Such a brief wait is the victim of any deadlock that it is part of, and then only ends the round.
- *    Transactions that use two of the tables could end every round, so DEADLOCKS_MAX is the limit.
+ *    Transactions with opposite orders could end every round, so DEADLOCKS_MAX is the limit.
  */
 #include "polite.h"
 
@@ -15,14 +16,16 @@
 #include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
+#include "catalog/pg_inherits.h"
+
 /* A brief wait lasts at most this many times lock_attempt_ms(). */
 #define PATIENCE_MAX 8
 #define DEADLOCKS_MAX 128
 
 typedef struct Round
 {
-	const List *relids;
-	const List *modes;
+	List *relids;
+	List *modes;
 	LockAttempts attempts;
 	int position; /* of the table that is being locked */
 	int patience;
@@ -69,29 +72,44 @@ static bool await_current_and_release(void *arg)
 	return false;
 }
 
+static void move_current_to_front(Round *round)
+{
+	Oid relid = list_nth_oid(round->relids, round->position);
+	LOCKMODE mode = list_nth_int(round->modes, round->position);
+
+	if (has_superclass(relid))
+		return;
+	round->relids = lcons_oid(relid, list_delete_nth_cell(round->relids, round->position));
+	round->modes = lcons_int(mode, list_delete_nth_cell(round->modes, round->position));
+	round->position = 0;
+}
+
 /* The patience grows only at a table that was busy before, and not while VACUUM visits each in turn. */
 static void lock_in_rounds(Round *round)
 {
-	Bitmapset *were_busy = NULL;
+	List *were_busy = NIL;
 
 	while (!subtransaction_try(lock_all, ends_only_round, round))
 	{
+		Oid busy = list_nth_oid(round->relids, round->position);
+
 		if (round->deadlocks >= DEADLOCKS_MAX)
 			ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
 							errdetail("The command must lock %d tables together, and has given way "
 									  "%d times to transactions that use several of them.",
 									  list_length(round->relids), round->deadlocks),
 							errhint("Run it when those tables are less busy.")));
-		if (bms_is_member(round->position, were_busy))
+		if (list_member_oid(were_busy, busy))
 			round->patience = Min(PATIENCE_MAX, round->patience + 1);
-		were_busy = bms_add_member(were_busy, round->position);
+		were_busy = list_append_unique_oid(were_busy, busy);
+		move_current_to_front(round);
 		(void) subtransaction_keep_if(await_current_and_release, round);
 	}
 }
 
 bool polite_locks_acquire(const List *relids, const List *modes)
 {
-	Round round = {relids, modes, lock_attempts_begin(), .patience = 1};
+	Round round = {list_copy(relids), list_copy(modes), lock_attempts_begin(), .patience = 1};
 
 	if (relids == NIL)
 		return false;
