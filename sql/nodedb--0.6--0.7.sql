@@ -733,6 +733,16 @@ COMMENT ON FUNCTION abandon_cluster IS
 	'force, it accepts damaged tables and unapplied entries.';
 REVOKE ALL ON FUNCTION abandon_cluster FROM PUBLIC;
 
+-- ---- row estimates ----
+
+-- With the default of 1,000 rows, the views that join these functions would be compiled with JIT.
+ALTER FUNCTION show_nodes ROWS 5;
+ALTER FUNCTION show_node_keys ROWS 5;
+ALTER FUNCTION show_readiness ROWS 5;
+ALTER FUNCTION show_zones ROWS 5;
+ALTER FUNCTION show_groups ROWS 10;
+ALTER FUNCTION show_replicas ROWS 30;
+
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).

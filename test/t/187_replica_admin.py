@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """What an administrator sees and calls in a cluster with a replication factor: the checks of the
 functions, the views, status(), the comparison, logical decoding, and the removal of a node."""
+import json
 import os
 import shutil
 import subprocess
@@ -299,6 +300,16 @@ def the_views_do_not_wait_for_a_schema_change(c):
                 equal([row[1] for row in admin.execute("SELECT * FROM nodedb.shards")
                        if row[0] == "wide"], ["0", "1", "2", "3"])
     c.execute(1, "DROP TABLE wide")
+
+
+@test
+def no_view_is_compiled_with_jit(c):
+    arrange(c)
+    limit = float(c.value(2, "SHOW jit_above_cost"))
+    views = c.execute(2, "SELECT viewname FROM pg_views WHERE schemaname = 'nodedb'")
+    plans = {view: json.loads(c.value(2, "EXPLAIN (FORMAT json) TABLE nodedb." + view))
+             for view, in views}
+    equal([view for view in plans if plans[view][0]["Plan"]["Total Cost"] > limit], [])
 
 
 @test
