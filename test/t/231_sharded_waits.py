@@ -146,6 +146,29 @@ def a_change_that_has_waited_for_a_migration_does_not_deadlock_with_a_newer_buil
 
 
 @test
+def index_commands_use_the_table_that_has_the_name_after_their_wait(c):
+    swaps = "DROP TABLE live", "ALTER TABLE live RENAME TO old; ALTER INDEX live_n RENAME TO old_n"
+    build = "CREATE UNIQUE INDEX CONCURRENTLY ON live (id, n)"
+    rebuilds = ("REINDEX INDEX CONCURRENTLY live_n", "REINDEX TABLE CONCURRENTLY live",
+                "CLUSTER live USING live_n")
+    files = ("SELECT pg_relation_filenode(indexrelid) FROM pg_partition_tree($1)"
+             " JOIN pg_index ON indrelid = relid WHERE isleaf ORDER BY 1")
+    for swap, command in [*itertools.product(swaps, [build]), *zip(swaps * 2, rebuilds)]:
+        for table in "live", "next":
+            create(c, table)
+            make(c, "CREATE INDEX %s_n ON %s (n)" % (table, table))
+        before = c.execute(1, files, "next")
+        with Session(c, 2) as migration, Session(c, 1) as session:
+            migration.execute("BEGIN; %s; ALTER TABLE next RENAME TO live;"
+                              " ALTER INDEX next_n RENAME TO live_n" % swap)
+            await_wait(c, session.start(command))
+            migration.execute("COMMIT")
+            equal(session.end(), "ok", command)
+        assert c.execute(1, files, "live") != before, command + " has missed the new table"
+        make(c, "DROP TABLE IF EXISTS live, old")
+
+
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")

@@ -144,9 +144,10 @@ extern void ddl_extension_made(Node *stmt);
 extern void ddl_extension_make_room(const char *name);
 
 /* ---- index_concurrent.c: CREATE INDEX CONCURRENTLY ---- */
-extern bool ddl_is_concurrent_build(Node *stmt);	/* of a distributed table */
+/* Returns the locked table if the command is CREATE INDEX CONCURRENTLY on a replicated one, or else InvalidOid. */
+extern Oid	ddl_lock_for_concurrent_build(Node *stmt, bool toplevel);
 /* Returns in a transaction of its own; text lives in the portal's context. */
-extern void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel);
+extern void ddl_build_concurrently(IndexStmt *stmt, Oid relid, char *text);
 /* On a replica, before CREATE INDEX IF NOT EXISTS: an index of that name that this node's builder is not done with goes. */
 extern void ddl_drop_unfinished(IndexStmt *stmt);
 

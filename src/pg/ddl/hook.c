@@ -549,12 +549,12 @@ run_schema_command(void *arg)
 	DdlCommand *c;
 	DdlCommand *outer;
 	bool		has_nothing_to_do;
+	Oid			indexed = ddl_lock_for_concurrent_build(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);
 
-	if (ddl_is_concurrent_build(call->pstmt->utilityStmt))
+	if (OidIsValid(indexed))
 	{
-		builds_on_shards = sharded_shards(RangeVarGetRelid(((IndexStmt *) call->pstmt->utilityStmt)->relation, NoLock, true)) != NIL;
-		ddl_build_concurrently((IndexStmt *) call->pstmt->utilityStmt, MemoryContextStrdup(PortalContext, ddl_source_text(call->pstmt, call->source)),
-							   call->context == PROCESS_UTILITY_TOPLEVEL);
+		builds_on_shards = sharded_shards(indexed) != NIL;
+		ddl_build_concurrently((IndexStmt *) call->pstmt->utilityStmt, indexed, MemoryContextStrdup(PortalContext, ddl_source_text(call->pstmt, call->source)));
 		return;
 	}
 	ddl_extension_update_others(call->pstmt->utilityStmt, call->context == PROCESS_UTILITY_TOPLEVEL);

@@ -102,6 +102,7 @@
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type_d.h"
 #include "commands/defrem.h"
+#include "commands/tablecmds.h"
 #include "commands/tablespace.h"
 #include "common/string.h"
 #include "executor/spi.h"
@@ -217,7 +218,7 @@ void index_concurrent_at_xact(XactEvent event)
 
 /* ---- the session that asks for it ---- */
 
-bool ddl_is_concurrent_build(Node *stmt)
+static bool is_concurrent_build(Node *stmt)
 {
 	Oid relid;
 
@@ -271,13 +272,9 @@ static void check_tablespace(const char *name)
 
 static void refuse(IndexStmt *stmt, Oid relid)
 {
-	AclResult create;
-
-	if (!object_ownercheck(RelationRelationId, relid, GetUserId()))
-		aclcheck_error(ACLCHECK_NOT_OWNER, get_relkind_objtype(get_rel_relkind(relid)),
-					   get_rel_name(relid));
-	create =
+	AclResult create =
 		object_aclcheck(NamespaceRelationId, get_rel_namespace(relid), GetUserId(), ACL_CREATE);
+
 	if (create != ACLCHECK_OK)
 		aclcheck_error(create, OBJECT_SCHEMA, get_namespace_name(get_rel_namespace(relid)));
 	if (stmt->tableSpace != NULL)
@@ -1414,23 +1411,32 @@ static bool build_under_current_names(Oid relid, IndexStmt *analyzed, char *text
 	return is_done;
 }
 
-void ddl_build_concurrently(IndexStmt *stmt, char *text, bool toplevel)
+Oid ddl_lock_for_concurrent_build(Node *stmt, bool toplevel)
 {
-	MemoryContext context =
-		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
 	Oid relid;
-	Naming naming = stmt->idxname != NULL ? NAME_GIVEN : NAME_OPEN;
-	IndexStmt *analyzed;
-	bool calls_user_code;
 
+	if (!is_concurrent_build(stmt))
+		return InvalidOid;
 	PreventCommandIfReadOnly("CREATE INDEX");
 	PreventInTransactionBlock(toplevel, "CREATE INDEX CONCURRENTLY");
 	major_upgrade_refuse_schema_change();
 	session_before_utility();
 	read_know_schema(); /* a lagging node may still have a dropped index of this name */
-	relid = RangeVarGetRelid(stmt->relation, NoLock, false);
+	relid = RangeVarGetRelidExtended(((IndexStmt *) stmt)->relation, AccessShareLock, 0,
+									 RangeVarCallbackOwnsRelation, NULL);
+	/* After the wait, the name can mean another kind of relation. */
+	return is_concurrent_build(stmt) ? relid : InvalidOid;
+}
+
+void ddl_build_concurrently(IndexStmt *stmt, Oid relid, char *text)
+{
+	MemoryContext context =
+		AllocSetContextCreate(PortalContext, "nodedb concurrent index", ALLOCSET_SMALL_SIZES);
+	Naming naming = stmt->idxname != NULL ? NAME_GIVEN : NAME_OPEN;
+	IndexStmt *analyzed;
+	bool calls_user_code;
+
 	refuse(stmt, relid);
-	LockRelationOid(relid, AccessShareLock);
 	MemoryContextSwitchTo(context);
 	/* This raises PostgreSQL's own errors before any node has begun. */
 	analyzed = transformIndexStmt(relid, copyObject(stmt), text);

@@ -467,10 +467,32 @@ static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
 		index_maintenance_commit();
 }
 
+/* The shards are listed without a lock, so a migration that replaces their table must end first. */
+static void await_migration(const RangeVar *name)
+{
+	Oid awaited = InvalidOid;
+	Oid relid;
+
+	while (name != NULL && (relid = RangeVarGetRelid(name, NoLock, true)) != awaited &&
+		   RELKIND_HAS_PARTITIONS(get_rel_relkind(relid)) &&
+		   object_ownercheck(RelationRelationId, relid, GetUserId()))
+	{
+		Oid indexed = IndexGetRelation(relid, true);
+		Oid table = OidIsValid(indexed) ? indexed : relid;
+
+		LockRelationOid(table, AccessShareLock);
+		UnlockRelationOid(table, AccessShareLock);
+		awaited = relid;
+	}
+}
+
 bool index_maintenance_replicate(const Node *stmt, bool is_top_level)
 {
 	if (!nodedb_replicate_ddl || OidIsValid(rebuilding))
 		return false;
+	if (IsA(stmt, ReindexStmt) || IsA(stmt, ClusterStmt))
+		await_migration(IsA(stmt, ReindexStmt) ? ((const ReindexStmt *) stmt)->relation
+											   : ((const ClusterStmt *) stmt)->relation);
 	if (IsA(stmt, ReindexStmt))
 		return replicate_reindex((const ReindexStmt *) stmt, !IsInTransactionBlock(is_top_level));
 	if (IsA(stmt, ClusterStmt) && ((const ClusterStmt *) stmt)->indexname != NULL)
