@@ -5,6 +5,7 @@ An interruption at any step leaves either the old or the new data intact, and th
 """
 import contextlib
 import os
+import pathlib
 import threading
 import time
 
@@ -125,6 +126,8 @@ def a_node_that_was_away_for_too_long_comes_back(c):
     # The first truncation ends at the last checkpoint, and the next one waits for a new checkpoint.
     for i in (1, 3, 4):
         poll("the log of node %d to shrink" % i, lambda i=i: log_size(c, i) < 64 << 20)
+    # With several groups, the node can have applied a session's later commit in another group.
+    pathlib.Path(c.servers[2].data, "global", "nodedb_order_gap_1").touch()
     c.start(2)
     came_back(c, 2)
     same_everywhere(c, "written", "filled")

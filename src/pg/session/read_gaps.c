@@ -10,6 +10,8 @@
  *    triggers are checked when they start.
  * 2. A cluster snapshot needs no check, because it contains the predecessors of its entries. An
  *    imported snapshot was checked for all groups when it was exported.
+ * 3. nodedb's own local queries ignore gaps (internal.c). A node copy needs them, and may be the only
+ *    way to close the gap.
  */
 #include "read_internal.h"
 
@@ -21,6 +23,7 @@
 #include "shmem.h"
 #include "wait.h"
 #include "util/latch_sleep.h"
+#include "util/rights.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -62,6 +65,13 @@ bool read_gaps_are_possible(void)
 static bool reads_here(const ReadGroups *groups, NdGroupId group)
 {
 	return read_groups_have(groups, group) && !replicas_group_is_remote(group);
+}
+
+static bool find_checked_groups(QueryDesc *query, ReadGroups *groups)
+{
+	if (nodedb_read_consistency == READ_LOCAL && rights_are_nodedbs())
+		return false;
+	return read_plan_groups(query, groups);
 }
 
 /* ---- waiting ---- */
@@ -113,7 +123,7 @@ static uint64 await_query(QueryDesc *query)
 {
 	ReadGroups groups = {0};
 
-	if (query != NULL && !read_plan_groups(query, &groups))
+	if (query != NULL && !find_checked_groups(query, &groups))
 		groups = (ReadGroups){0};
 	return read_gaps_await(&groups);
 }
@@ -201,7 +211,7 @@ void read_gaps_check_query(QueryDesc *query)
 {
 	ReadGroups groups;
 
-	if (read_gaps_are_possible() && read_plan_groups(query, &groups))
+	if (read_gaps_are_possible() && find_checked_groups(query, &groups))
 		read_gaps_check(query->snapshot, &groups);
 }
 
