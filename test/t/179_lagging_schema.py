@@ -3,7 +3,7 @@
 from contextlib import ExitStack, contextmanager
 
 from harness import Cluster, equal, fails, main, poll, setup, test
-from scenario import local, make
+from scenario import local, make, overtake
 from workers import paused
 
 setup(nodes=3)
@@ -82,6 +82,22 @@ SINGLE_CASES += [
     (TABLE + "CREATE TABLE pair (a int, b int)",
      "DROP TABLE pair; CREATE TABLE pair (b int, a int)",
      "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
+SHIFT = "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'"
+LABELS = "CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t AS SELECT 1 AS id, 'a'::e AS label"
+INSERT = "INSERT INTO t VALUES ($1) RETURNING 1"
+# The schema, the change, the statement, its parameter, and the result.
+PARAMETER_CASES = [
+    ("CREATE DOMAIN d int; CREATE TABLE t (id d)", "ALTER DOMAIN d ADD CHECK (VALUE > 0)",
+     INSERT, "-5", "40001"),
+    (LABELS, SHIFT, "DELETE FROM t WHERE label = $1 RETURNING id", "a", "40001"),
+    (LABELS, SHIFT, "SELECT count(*) FROM t WHERE label = ANY ($1)", "{a}", "40001"),
+    ("CREATE TABLE t (named regclass); CREATE TABLE a ()", "DROP TABLE a; CREATE TABLE a ()",
+     INSERT, "a", "40001"),
+    ("CREATE TABLE t (at timestamp)", "ALTER TABLE t ALTER at TYPE timestamptz",
+     INSERT, "2020-01-01 00:00+05", "40001"),
+    (LABELS, SHIFT, "UPDATE t SET id = 2 WHERE id = $1 RETURNING label", "1", "x"),
+    (LABELS, "ALTER TABLE t ADD n int", "SELECT count(*) FROM t WHERE id = $1", "1", "1"),
+    (LABELS, "CREATE TABLE other ()", "DELETE FROM t WHERE label = $1 RETURNING id", "a", "1")]
 
 
 def expect(session, statement, expected):
@@ -91,9 +107,9 @@ def expect(session, statement, expected):
         equal((statement, session.result()), (statement, [(expected,)]))
 
 
-def send_and_await_wait(c, session, statement):
+def send_and_await_wait(c, session, statement, *parameters):
     pid = session.value("SELECT pg_backend_pid()")
-    session.send(statement)
+    session.send(statement, *parameters)
     poll("its wait or its end", lambda: local(
         c, 3, f"SELECT (SELECT 1 FROM pg_stat_activity WHERE pid = {pid}"
         " AND wait_event IS NOT NULL AND query !~ 'pg_backend_pid')"))
@@ -143,6 +159,32 @@ def each_kind_of_change_is_noticed_by_itself(c):
             expect(session, statement, expected)
             session.execute("ROLLBACK")
             equal(session.value("SELECT 1"), "1", "a later commit")
+
+
+@test
+def parameters_are_not_used_with_their_old_meaning(c):
+    for schema, change, statement, parameter, expected in PARAMETER_CASES:
+        make(c, RESET, schema)
+        with c.connect(3) as session:
+            with paused(c, 3, "applier"):
+                overtake(c, 1, change)  # a lock on this node would make Parse wait
+                send_and_await_wait(c, session, statement, parameter)
+            expect(session, statement, expected)
+
+
+@test
+def a_parameter_is_outdated_after_bind_has_waited_for_the_change(c):
+    schema, change, statement, parameter, expected = PARAMETER_CASES[0]
+    make(c, RESET, schema)
+    with c.connect(3) as session:
+        session.prepare("kept", statement)
+        pid = session.value("SELECT pg_backend_pid()")
+        with paused(c, 3, "applier"):
+            c.execute(1, change)
+            session.send_prepared("kept", parameter)
+            poll("its wait", lambda: local(
+                c, 3, "SELECT 1 FROM pg_locks WHERE pid = $1 AND NOT granted", pid))
+        expect(session, statement, expected)
 
 
 @test

@@ -15,7 +15,12 @@
  * hidden, makes a block of several statements.
  */
 extern bool portal_is_last(Portal portal);
-/* The plan of this query's text as things stand now; NULL when it is not one plannable statement (any more). In a transaction, with a snapshot. */
+/* Whether a lagging node has converted a parameter under an old schema, and the result may depend on it, as for an enum or a domain. */
+extern bool portal_has_outdated_values(Portal portal);
+/*
+ * Plans the active portal's text under the current schema, in a transaction with a snapshot. Returns NULL if it is not one plannable statement, or if
+ * its parameters may have another meaning now.
+ */
 extern PlannedStmt *portal_plan_again(const char *text, ParamListInfo params, QueryEnvironment *environment);
 
 #endif

@@ -93,6 +93,7 @@ read_again(QueryDesc *query)
 	p->resowner = ResourceOwnerCreate(TopTransactionResourceOwner, "Portal");
 	CurrentResourceOwner = p->resowner;
 	MemoryContextSwitchTo(p->portalContext);
+	read_schema_before_planning();
 	(void) read_wait(&all, false);
 	if (!read_view_is_needed())	/* otherwise ExecutorStart() chooses a view and waits again */
 		read_mark_waited(&all);

@@ -241,6 +241,8 @@ extern void read_again(QueryDesc *query);
 
 /* Returns false if the query is to be planned again (read_again.c). */
 extern bool read_schema_before_query(QueryDesc *query, bool must_read);
+/* For a statement that holds no lock, and is about to be planned again. */
+extern void read_schema_before_planning(void);
 extern void read_schema_before_copy(const CopyStmt *copy);
 /* After a wait for group 1: make the catalog caches show what this node has applied. */
 extern void read_schema_accept(void);

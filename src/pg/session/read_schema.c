@@ -12,12 +12,14 @@
  *    query whose partitions are all pruned.
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
- *    that it depends on.
+ *    that it depends on. Parameters cannot be converted again, so outdated ones always give 40001.
  * 3. A function may catch that error, so nothing commits until the client's transaction has aborted.
  * 4. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
 #include "read_internal.h"
+
+#include "portal.h"
 
 #include "placement.h"
 #include "scope.h"
@@ -33,6 +35,7 @@
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "tcop/pquery.h"
+#include "tcop/tcopprot.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
@@ -160,7 +163,7 @@ pg_noreturn static void raise_outdated(void)
 					errhint("Retry the transaction.")));
 }
 
-bool read_schema_before_query(QueryDesc *query, bool must_read)
+static bool check_plan(QueryDesc *query, bool must_read)
 {
 	const PlannedStmt *plan = query->plannedstmt;
 
@@ -175,6 +178,26 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 		raise_outdated();
 	read_again_later(query);
 	return false;
+}
+
+/* Bind converts the parameters before it locks the tables, and the lag can end before Execute. */
+static void check_parameters(const QueryDesc *query)
+{
+	if (query->params == NULL || ActivePortal == NULL ||
+		query->params != ActivePortal->portalParams || nodedb_read_consistency < READ_STRONG)
+		return;
+	/* A function's cursor has a portal too, but gets its values later. */
+	if (portal_has_outdated_values(ActivePortal) && debug_query_string != NULL &&
+		strcmp(debug_query_string, ActivePortal->sourceText) == 0)
+		raise_outdated();
+}
+
+bool read_schema_before_query(QueryDesc *query, bool must_read)
+{
+	if (!check_plan(query, must_read))
+		return false;
+	check_parameters(query);
+	return true;
 }
 
 /* A query can contain an inlined function. A client's command is analyzed after it has caught up. */
@@ -216,6 +239,12 @@ bool read_schema_catch_up(void)
 	caught_up_message = waited_message;
 	waited_message = 0;
 	return true;
+}
+
+void read_schema_before_planning(void)
+{
+	if (must_wait())
+		(void) await_changes(false);
 }
 
 void read_schema_before_copy(const CopyStmt *copy)
