@@ -228,6 +228,8 @@ bool node_member_health(const Node *n, NdNodeId member, MemberHealth *out)
 						  .clock_us = p->health.clock_us,
 						  .lost = p->health.lost,
 						  .flaps = is_flapping(n, &p->health)};
+	out->is_awaited = node__connected(n, member) && !p->health.known &&
+					  n->tick - p->up_tick < SETTLED * n->config.election_ticks;
 	out->link_is_poor = p->health.link.is_poor || (p->health.known && p->health.said.link_is_poor);
 	out->silent = node__connected(n, member) &&
 				  is_silent(n, p, SILENCES_UNRESPONSIVE * silence_limit_ticks(n));
@@ -257,11 +259,9 @@ static const char *unavailable_reason(const Node *n, const RaftMember *m)
 		return "is not connected";
 	if (node__is_drained(n, m))
 		return "is drained";
-	if (!p->health.known)
-		return n->tick - p->up_tick < SETTLED * n->config.election_ticks
-				   ? "has only just reconnected"
-				   : NULL;
 	(void) node_member_health(n, node, &health);
+	if (!health.known)
+		return health.is_awaited ? "has only just reconnected" : NULL;
 	if (trouble_of(member_health_reason(&health)) != NULL)
 		return trouble_of(member_health_reason(&health));
 	if (p->health.said.reached + NODE_CAUGHT_UP < n->health.reached_before)

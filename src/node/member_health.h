@@ -12,6 +12,7 @@
 typedef struct MemberHealth
 {
 	bool known;			 /* it has reported since it connected; older versions do not */
+	bool is_awaited;	 /* it has just connected, and its first report may be on its way */
 	WireHealth said;	 /* its last report */
 	uint32_t latency_us; /* round-trip time between the hosts; 0 if unknown */
 	int64_t clock_us;	 /* its clock minus this node's; valid if latency_us is */

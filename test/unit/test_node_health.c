@@ -101,6 +101,21 @@ static void test_older_members_count_while_connected(void **state)
 	kit_free(k);
 }
 
+static void test_a_new_connection_awaits_its_first_report(void **state)
+{
+	Kit *k = start_cluster(3, SERVING_READY + 1);
+	MemberHealth health;
+
+	(void) state;
+	node_peer_up(k->nodes[1].node, 3, 1);
+	assert_true(node_member_health(k->nodes[1].node, 3, &health));
+	assert_true(health.is_awaited);
+	run(k, REPORT_TICKS);
+	assert_true(node_member_health(k->nodes[1].node, 3, &health));
+	assert_false(health.is_awaited);
+	kit_free(k);
+}
+
 static void test_may_stop_follows_the_reasons(void **state)
 {
 	Kit *k = start_cluster(3, SERVING_READY + 1);
@@ -253,6 +268,7 @@ int main(void)
 		cmocka_unit_test(test_silent_majority),
 		cmocka_unit_test(test_election_cuts_off_no_node),
 		cmocka_unit_test(test_older_members_count_while_connected),
+		cmocka_unit_test(test_a_new_connection_awaits_its_first_report),
 		cmocka_unit_test(test_may_stop_follows_the_reasons),
 		cmocka_unit_test(test_only_path_may_not_stop),
 		cmocka_unit_test(test_another_path_lets_a_member_stop),

@@ -59,6 +59,8 @@ static uint32 reason_of(const MemberSnapshot *s)
 {
 	uint32 reason = s->self ? serving_check().reason : member_health_reason(&s->health.seen);
 
+	if (s->health.seen.is_awaited)
+		reason = SERVING_STARTING;
 	/* The drain mark can arrive before the member's report. */
 	return !s->self && reason == SERVING_READY && s->member.drained > 0 ? SERVING_DRAINED : reason;
 }

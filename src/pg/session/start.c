@@ -163,6 +163,8 @@ progress(void)
 		if (applied < wanted && !replicas_group_is_remote(g))
 			return psprintf("Group %u is applied up to entry " UINT64_FORMAT ", but entry " UINT64_FORMAT " is required.", g, applied, wanted);
 	}
+	if (serving_check().reason == SERVING_NOT_APPLYING)
+		return pstrdup(serving_check().detail);
 	return "No majority of the cluster's nodes has answered.";
 }
 
