@@ -278,6 +278,7 @@ static void begin_attempt(NdNodeId from, CopyStep step)
 {
 	last_asked = from;
 	copy_shared->failure = COPY_FAILURE_NONE;
+	copy_shared->has_new_request = false;
 	/* A crash may have interrupted the discarding. */
 	copy_shared->discards_tables =
 		damage_tables_are_discarded() || (copy_queue_is_mine() && copy_room_may_discard());

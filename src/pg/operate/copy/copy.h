@@ -164,6 +164,7 @@ typedef struct CopyShared
 	CopyError stop_error; /* of the last stop */
 	uint64 stops;		  /* since the start */
 	uint64 failures;	  /* attempts that ended with an error, since the start */
+	bool has_new_request; /* copy_request() was called since the last attempt began */
 	bool log_needs_copy;  /* the node cannot catch up from the log */
 
 	/* D: making room for a copy (room.c, raft_worker/copies_room.c) */

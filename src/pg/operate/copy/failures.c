@@ -8,6 +8,7 @@
  * 1. The node stops when the same error has ended two attempts. Errors are the same if they differ
  *    only in numbers, such as the sender's ID.
  * 2. A stop resets `wanted` and `discard_own`, so a later automatic copy discards nothing.
+ * 3. A refusal does not apply to a request that is newer than its attempt.
  */
 #include "operate/copy/copy.h"
 
@@ -69,6 +70,8 @@ bool copy_failure_count(CopyFailure failure, const char *why)
 		strlcpy(error.hint, "Correct the cause, then call nodedb.rebuild().", sizeof(error.hint));
 	SpinLockAcquire(&copy_shared->lock);
 	copy_shared->failures += failure != COPY_FAILURE_REFUSED;
+	if (failure == COPY_FAILURE_REFUSED && copy_shared->has_new_request)
+		stops = false;
 	if (stops)
 	{
 		copy_shared->stopped = failure;
@@ -111,6 +114,7 @@ void copy_request(bool discard_own, bool keeps_objects)
 	copy_shared->stopped = COPY_FAILURE_NONE;
 	copy_shared->discard_own = discard_own;
 	copy_shared->keeps_objects = keeps_objects;
+	copy_shared->has_new_request = true;
 	pg_write_barrier();
 	pg_atomic_write_u32(&copy_shared->wanted, 1);
 	SpinLockRelease(&copy_shared->lock);
