@@ -293,6 +293,7 @@ static void outer_after_parse(ParseState *state, Query *query, JumbleState *jumb
 {
 	adoption_after_parse(); /* applies stored settings that have changed since the login */
 	named_shards_after_parse(state, query); /* refuses a name that means a shard by accident */
+	read_schema_after_parse(state, query);	/* keeps no analysis under an outdated schema */
 	if (later.after_parse != NULL)
 		later.after_parse(state, query, jumble);
 }

@@ -227,6 +227,8 @@ extern PathlistHook position_pathlist;
 extern void pushdown_upper_paths(PlannerInfo *root, UpperRelationKind stage, RelOptInfo *input,
 								 RelOptInfo *output, void *extra);
 extern void adoption_after_parse(void);
+struct ParseState;
+extern void read_schema_after_parse(struct ParseState *state, Query *query);
 
 struct Port;
 typedef void AuthenticationHook(struct Port *port, int status);

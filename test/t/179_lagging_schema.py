@@ -84,6 +84,9 @@ SINGLE_CASES += [
      "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
 SHIFT = "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'"
 LABELS = "CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t AS SELECT 1 AS id, 'a'::e AS label"
+COUNT = (LABELS + "; CREATE FUNCTION f(e) RETURNS bigint STABLE LANGUAGE sql"
+         " AS 'SELECT count(*) FROM t WHERE label = $1'")
+SNAPSHOT = "BEGIN ISOLATION LEVEL REPEATABLE READ"
 INSERT = "INSERT INTO t VALUES ($1) RETURNING 1"
 # The schema, the change, the statement, its parameter, and the result.
 PARAMETER_CASES = [
@@ -98,6 +101,13 @@ PARAMETER_CASES = [
     (LABELS, SHIFT, "UPDATE t SET id = 2 WHERE id = $1 RETURNING label", "1", "x"),
     (LABELS, "ALTER TABLE t ADD n int", "SELECT count(*) FROM t WHERE id = $1", "1", "1"),
     (LABELS, "CREATE TABLE other ()", "DELETE FROM t WHERE label = $1 RETURNING id", "a", "1")]
+# These statements cannot be analyzed again. The columns are those of SINGLE_CASES.
+KEPT_CASES = [
+    (COUNT, SHIFT, SNAPSHOT, "SELECT f('a')", "40001"),
+    (LABELS, SHIFT, SNAPSHOT, "DECLARE c CURSOR FOR SELECT FROM t WHERE label = 'a'", "40001"),
+    (LABELS, SHIFT, "SELECT", "CREATE TABLE copied AS SELECT 'a'::e", "40001"),
+    ("CREATE TABLE t (at date)", "ALTER TABLE t ALTER at TYPE timestamp", "SELECT",
+     "PREPARE kept AS " + INSERT, "40001")]
 
 
 def expect(session, statement, expected):
@@ -169,6 +179,18 @@ def parameters_are_not_used_with_their_old_meaning(c):
             with paused(c, 3, "applier"):
                 overtake(c, 1, change)  # a lock on this node would make Parse wait
                 send_and_await_wait(c, session, statement, parameter)
+            expect(session, statement, expected)
+
+
+@test
+def an_analysis_under_the_old_schema_is_not_kept(c):
+    for schema, change, before, statement, expected in KEPT_CASES:
+        make(c, RESET, schema)
+        with c.connect(3) as session:
+            session.execute(before)
+            with paused(c, 3, "applier"):
+                overtake(c, 1, change)
+                send_and_await_wait(c, session, statement)
             expect(session, statement, expected)
 
 

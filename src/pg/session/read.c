@@ -530,6 +530,7 @@ settle_transaction(QueryDesc *query)
 		snapshot_imported = true;
 		return;
 	}
+	read_schema_before_snapshot();
 	if (!XactReadOnly)
 		writable_lxid = pg_lxid(MyProc);
 	if (read_view_is_needed() && read_partial_wants_cluster_snapshot(query))
@@ -652,7 +653,8 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 	if (!must_read && !read_settles_early() && reads != READS_DISTRIBUTED &&
 		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
-	settle_transaction(query);
+	if (read_schema_before_query(query, true))
+		settle_transaction(query);
 }
 
 static void
@@ -941,6 +943,7 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 
 	if (read_again_due(query))
 		read_again(query);
+	read_schema_before_run(query);
 	tableam_scan_cover.relid = InvalidOid;
 	writeset_checked_reference = InNoForceRLSOperation() && concerned() ? reference_checked_table(query) : InvalidOid;
 	if (read_change_runs_early(query))
@@ -1138,6 +1141,7 @@ read_utility(UtilityCall *call)
 	close_gaps_for_copy(plan);
 	if (call->context == PROCESS_UTILITY_TOPLEVEL)
 	{
+		read_schema_check_parameters();
 		utility_portal = ActivePortal;
 		in_procedure = kind == T_CallStmt || kind == T_DoStmt;
 	}

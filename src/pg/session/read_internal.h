@@ -241,6 +241,11 @@ extern void read_again(QueryDesc *query);
 
 /* Returns false if the query is to be planned again (read_again.c). */
 extern bool read_schema_before_query(QueryDesc *query, bool must_read);
+/* These fail with 40001 if the client's parameters were converted under an old schema. */
+extern void read_schema_check_parameters(void);
+extern void read_schema_before_run(const QueryDesc *query);
+/* The current message is about to fix the snapshot of its transaction. */
+extern void read_schema_before_snapshot(void);
 /* For a statement that holds no lock, and is about to be planned again. */
 extern void read_schema_before_planning(void);
 extern void read_schema_before_copy(const CopyStmt *copy);

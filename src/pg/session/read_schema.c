@@ -14,17 +14,20 @@
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on. Parameters cannot be converted again, so outdated ones always give 40001.
  * 3. A function may catch that error, so nothing commits until the client's transaction has aborted.
- * 4. At other times, nothing waits or fails here.
+ * 4. A statement that will not be analyzed again, such as a named one, also waits after its analysis.
+ * 5. At other times, nothing waits or fails here.
  */
 #include "read_function.h"
 #include "read_internal.h"
 
 #include "portal.h"
 
+#include "hooks.h"
 #include "placement.h"
 #include "scope.h"
 #include "shmem.h"
 #include "state/commit/schema_version.h"
+#include "util/next_message.h"
 #include "util/planted_bugs.h"
 #include "util/relcache_callbacks.h"
 #include "util/rights.h"
@@ -34,14 +37,20 @@
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
+#include "nodes/memnodes.h"
+#include "optimizer/optimizer.h"
+#include "parser/parse_node.h"
+#include "rewrite/rewriteHandler.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
+#include "tcop/utility.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
 static TimestampTz waited_message = 0;
 static TimestampTz accepted_at = 0;
+static TimestampTz settled_message = 0; /* the message that took the transaction's snapshot */
 static const List *watched_relations = NIL;
 static bool is_outdated = false;
 static bool has_failed_function = false;
@@ -122,12 +131,13 @@ static int count_visible(const List *relations)
 	return count;
 }
 
-static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
+/* The statement uses these relations, and has seen all changes before `since`. */
+static bool survives_wait(const List *relids, TimestampTz since, bool lets_go)
 {
 	static bool is_registered = false;
 	volatile bool is_done = false;
-	int visible_count = count_visible(plan->relationOids);
-	TimestampTz current_at = Max(accepted_at, GetCurrentStatementStartTimestamp());
+	int visible_count = count_visible(relids);
+	TimestampTz current_at = Max(accepted_at, since);
 	/* A function or a command around the query can be older than an earlier wait of the message. */
 	bool has_caller = user_code_may_be_running() || read_is_in_command();
 
@@ -136,7 +146,7 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 	is_registered = true;
 	/* The callback has missed the changes that arrived during planning. */
 	is_outdated = schema_version_replayed_since(current_at, SCHEMA_REACHES_RELATIONS);
-	watched_relations = plan->relationOids;
+	watched_relations = relids;
 	PG_TRY();
 	{
 		is_done = await_changes(lets_go);
@@ -151,7 +161,7 @@ static bool plan_survives_wait(const PlannedStmt *plan, bool lets_go)
 		return false;
 	/* Autovacuum invalidates relations too. */
 	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
-		   (!is_outdated && count_visible(plan->relationOids) == visible_count);
+		   (!is_outdated && count_visible(relids) == visible_count);
 }
 
 pg_noreturn static void raise_outdated(void)
@@ -170,9 +180,11 @@ static bool check_plan(QueryDesc *query, bool must_read)
 	if (likely(!must_wait()) || !(must_read || uses_replicated_table(plan)))
 		return true;
 	/* The transaction's snapshot does not show the later schema changes either. */
-	if (IsolationUsesXactSnapshot() && !read_is_unsettled() && plan->resultRelations == NIL)
+	if (IsolationUsesXactSnapshot() && !read_is_unsettled() && plan->resultRelations == NIL &&
+		settled_message != GetCurrentStatementStartTimestamp())
 		return true;
-	if (plan_survives_wait(plan, read_may_let_go(query)))
+	if (survives_wait(plan->relationOids, GetCurrentStatementStartTimestamp(),
+					  read_may_let_go(query)))
 		return true;
 	if (!read_may_let_go(query))
 		raise_outdated();
@@ -180,24 +192,103 @@ static bool check_plan(QueryDesc *query, bool must_read)
 	return false;
 }
 
-/* Bind converts the parameters before it locks the tables, and the lag can end before Execute. */
-static void check_parameters(const QueryDesc *query)
+/*
+ * Bind converts the parameters before it locks the tables, and the lag can end before Execute. A
+ * function's cursor has a portal too, but gets its values later.
+ */
+void read_schema_check_parameters(void)
 {
-	if (query->params == NULL || ActivePortal == NULL ||
-		query->params != ActivePortal->portalParams || nodedb_read_consistency < READ_STRONG)
-		return;
-	/* A function's cursor has a portal too, but gets its values later. */
-	if (portal_has_outdated_values(ActivePortal) && debug_query_string != NULL &&
+	if (ActivePortal != NULL && ActivePortal->atStart && nodedb_read_consistency >= READ_STRONG &&
+		portal_has_outdated_values(ActivePortal) && debug_query_string != NULL &&
 		strcmp(debug_query_string, ActivePortal->sourceText) == 0)
 		raise_outdated();
+}
+
+static bool has_portal_parameters(const QueryDesc *query)
+{
+	return query->params != NULL && ActivePortal != NULL &&
+		   query->params == ActivePortal->portalParams;
 }
 
 bool read_schema_before_query(QueryDesc *query, bool must_read)
 {
 	if (!check_plan(query, must_read))
 		return false;
-	check_parameters(query);
+	if (has_portal_parameters(query))
+		read_schema_check_parameters();
 	return true;
+}
+
+void read_schema_before_run(const QueryDesc *query)
+{
+	if (has_portal_parameters(query))
+		read_schema_check_parameters();
+}
+
+void read_schema_before_snapshot(void)
+{
+	settled_message = GetCurrentStatementStartTimestamp();
+}
+
+/* This includes the tables of views. */
+static List *list_relations(const Query *query)
+{
+	List *relids;
+	List *other_dependencies;
+	bool row_security;
+
+	extract_query_dependencies((Node *) QueryRewrite(copyObjectImpl(query)), &relids,
+							   &other_dependencies, &row_security);
+	return relids;
+}
+
+static bool has_replicated_table(const List *relids)
+{
+	ListCell *cell;
+
+	foreach (cell, relids)
+		if (get_rel_relkind(lfirst_oid(cell)) != RELKIND_VIEW && is_replicated(lfirst_oid(cell)))
+			return true;
+	return false;
+}
+
+static bool creates_replicated_table(const Node *command)
+{
+	return IsA(command, CreateTableAsStmt) && nodedb_replicate_ddl &&
+		   ((const CreateTableAsStmt *) command)->into->rel->relpersistence != RELPERSISTENCE_TEMP;
+}
+
+/* Such a statement can be planned again (portal.c). Parse names its memory context so. */
+static bool is_unnamed_and_bound_next(void)
+{
+	return strcmp(CurrentMemoryContext->name, "unnamed prepared statement") == 0 &&
+		   next_message_type() == 'B';
+}
+
+/* Returns the query of invariant 4, or NULL. Only Parse and PREPARE infer the types of parameters. */
+static const Query *find_kept_query(const ParseState *state, const Query *query)
+{
+	if (query->commandType == CMD_UTILITY)
+		return UtilityContainsQuery(query->utilityStmt);
+	return state->p_coerce_param_hook != NULL && !is_unnamed_and_bound_next() ? query : NULL;
+}
+
+void read_schema_after_parse(ParseState *state, Query *query)
+{
+	const Query *kept;
+	List *relids;
+	TimestampTz since;
+
+	if (state->p_sourcetext != debug_query_string || !read_is_concerned() || likely(!must_wait()) ||
+		(kept = find_kept_query(state, query)) == NULL)
+		return;
+	/* Parse often waits for the lock of a change, and must not fail because of that change. */
+	since = kept == query ? GetCurrentTimestamp() : GetCurrentStatementStartTimestamp();
+	relids = list_relations(kept);
+	if ((has_replicated_table(relids) ||
+		 (kept != query && creates_replicated_table(query->utilityStmt))) &&
+		!survives_wait(relids, since, false))
+		raise_outdated();
 }
 
 /* A query can contain an inlined function. A client's command is analyzed after it has caught up. */
