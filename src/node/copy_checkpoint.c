@@ -257,26 +257,29 @@ static NdStatus request_retention(NodeGroup *g, uint64_t wants)
 	return status;
 }
 
-static bool has_only_ready_replica(NodeGroup *g)
+/* A replica that was detached from a group without a majority is COPYING, but has all rows. */
+static bool may_have_last_rows(NodeGroup *g)
 {
-	return node__rows_state(g) == REPLICA_READY && node__is_placed(g, g->node->config.self) &&
-		   !node__has_other_ready_replica(g);
+	return node__placement(g) != NULL && node__rows_state(g) != REPLICA_ABSENT &&
+		   node__is_placed(g, g->node->config.self) && !node__has_other_ready_replica(g);
 }
 
 static void clear_obsolete_alarm(NodeGroup *g)
 {
-	if (g->alarm == NULL || strcmp(g->alarm, ONLY_REPLICA_ALARM) != 0 || has_only_ready_replica(g))
+	if (g->alarm == NULL || strcmp(g->alarm, ONLY_REPLICA_ALARM) != 0 || may_have_last_rows(g))
 		return;
 	g->alarm = NULL;
 	g->node->changed = true;
 }
 
 /* The copy replaces this node's rows, so it must wait while no other node has them. */
-static NdStatus status_without_rows(NodeGroup *g)
+static NdStatus hold_group(NodeGroup *g, const NodeCopyCheckpoint *seed)
 {
-	(void) request_retention(g, 0);
-	if (!has_only_ready_replica(g))
-		return ND_OK;
+	bool is_empty = seed->index == 0 && node__placement(g) != NULL;
+	NdStatus status = request_retention(g, is_empty ? 0 : seed->index + 1);
+
+	if (status != ND_OK || !(is_empty || seed->lacks_rows) || !may_have_last_rows(g))
+		return status;
 	if (g->alarm == NULL)
 		node__alarm(g, ONLY_REPLICA_ALARM);
 	return ND_BUSY;
@@ -290,18 +293,17 @@ NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds)
 	for (uint32_t i = 0; i < n->n_groups; i++)
 	{
 		NodeGroup *g = n->groups[i];
-		uint64_t wants = 0;
+		const NodeCopyCheckpoint *seed = NULL;
 		NdStatus one;
 
 		clear_obsolete_alarm(g);
 		for (uint32_t k = 0; k < n_seeds && g->certifier != NULL; k++)
 			if (seeds[k].group == g->id)
-				wants = seeds[k].index + 1;
-		found += wants > 0;
-		one = wants == 1 && node__placement(g) != NULL ? status_without_rows(g)
-													   : request_retention(g, wants);
+				seed = &seeds[k];
+		found += seed != NULL;
+		one = seed != NULL ? hold_group(g, seed) : request_retention(g, 0);
 		/* A has not created this group, so its tables lack the group's entries. */
-		if (n_seeds > 0 && g->certifier != NULL && wants == 0)
+		if (n_seeds > 0 && g->certifier != NULL && seed == NULL)
 			one = ND_COMPACTED;
 		if (status == ND_OK || one == ND_COMPACTED)
 			status = one;

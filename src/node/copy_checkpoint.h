@@ -24,7 +24,8 @@
  *    retain their logs from L. ND_COMPACTED means that the seeds are unusable. New seeds are enough
  *    if A also sends its WAL up to a later point; otherwise D needs a new copy.
  * 5. D: Recover the copy while the old server keeps running. The copy is usable only if its ledger
- *    has reached NodeCopyCheckpoint.last_commit in every group.
+ *    has reached NodeCopyCheckpoint.last_commit in every group. Set NodeCopyCheckpoint.lacks_rows
+ *    for the groups that were not ready on A.
  * 6. D: Transfer leadership (node_set_idle()). Swap the tables only after node_hold() has returned
  *    ND_OK for these seeds in this incarnation.
  * 7. D: At every start that finds seeds, call store_open(), node_plant() for each seed, and
@@ -42,6 +43,8 @@
  * 4. node_plant() can be interrupted and repeated, because afterward the log has the entry at L.
  * 5. Safety does not depend on the hold. If it is lost, the next leader reports that D needs a
  *    copy.
+ * 6. If the copy lacks rows of a placed group, and D has any, node_hold() returns ND_OK only while
+ *    another node reports a ready replica.
  */
 #ifndef ND_COPY_CHECKPOINT_H
 #define ND_COPY_CHECKPOINT_H
@@ -65,6 +68,8 @@ typedef struct NodeCopyCheckpoint
 	 * the two do not change tables.
 	 */
 	uint64_t last_commit;
+	/* Not part of the seed. D's host sets it if the recovered copy has only some of the rows. */
+	bool lacks_rows;
 } NodeCopyCheckpoint;
 
 /*
@@ -92,9 +97,9 @@ NdStatus node_copy_checkpoint_read(const void *seed, size_t len, NodeCopyCheckpo
  * this node is connected and for a few minutes afterward, unless their logs grow too large.
  *
  * Returns ND_OK if every connected voter has confirmed the hold and this node's log can be kept or
- * replaced. Returns ND_BUSY if confirmations are missing or too few voters are connected. Returns
- * ND_COMPACTED if some node's log starts above a seed or a group has no seed; the host then needs
- * new seeds or another donor.
+ * replaced. Returns ND_BUSY if confirmations are missing, too few voters are connected, or
+ * invariant 6 forbids the swap. Returns ND_COMPACTED if some node's log starts above a seed or a
+ * group has no seed; the host then needs new seeds or another donor.
  */
 NdStatus node_hold(Node *n, const NodeCopyCheckpoint *seeds, uint32_t n_seeds);
 

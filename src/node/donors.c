@@ -27,7 +27,9 @@
  * has fallen behind the witness's log as well (witness.h).
  *
  * With a replication factor, all this concerns only group 1. A replica of another group that lacks
- * truncated entries loads that group's rows again (replicas.c).
+ * truncated entries loads that group's rows again (replicas.c). Its source must have caught up in
+ * group 1, and a node copy would replace the source's rows. So group 1's log is retained for most
+ * replicas of every group, however long they are absent, within the size limit of truncate.c.
  *
  * Until all members support the record, each node decides from the reports that it has received.
  */
@@ -45,6 +47,13 @@ static uint64_t stored_index(const NodeGroup *g, NdNodeId id)
 		return g->commit < g->durable ? g->commit : g->durable;
 	p = node__group_peer((NodeGroup *) g, id, false);
 	return p != NULL && p->told ? p->stored : 0;
+}
+
+bool node__has_reported(const NodeGroup *g, NdNodeId id)
+{
+	const GroupPeer *p = node__group_peer((NodeGroup *) g, id, false);
+
+	return id == g->node->config.self || (p != NULL && p->told);
 }
 
 static uint64_t max64(uint64_t a, uint64_t b)
@@ -124,6 +133,45 @@ static uint64_t index_on_half_of_voters(const NodeGroup *g)
 	if (n_voters == 0)
 		return 0;
 	return 2 * n_whole >= n_voters ? nth_largest(whole, n_whole, (n_voters + 1) / 2) : least;
+}
+
+/*
+ * Return the last entry of g that most replicas of a placed group have. Replicas that need a node
+ * copy anyway do not count, and the others must then make up the majority as far as they can.
+ */
+static uint64_t index_on_most_replicas(const NodeGroup *g, const GroupPlacement *placed)
+{
+	uint64_t before_log = store_first_index(g->node->store, g->id) - 1;
+	uint64_t stored[RAFT_MEMBERS_MAX];
+	uint32_t count = 0;
+	uint32_t voters = 0;
+
+	for (const PlacedReplica *r = placed->replicas; r < placed->replicas + placed->count; r++)
+	{
+		if (!r->votes || (r->stage != PLACED_HELD && r->stage != PLACED_LEAVING))
+			continue;
+		voters++;
+		stored[count] = node__has_reported(g, r->node) ? stored_index(g, r->node) : before_log;
+		count += stored[count] >= before_log;
+	}
+	if (count == 0)
+		return UINT64_MAX;
+	return nth_largest(stored, count, voters / 2 < count ? voters / 2 + 1 : count);
+}
+
+uint64_t node__index_on_placed_groups(const NodeGroup *g)
+{
+	const Node *n = g->node;
+	uint64_t least = UINT64_MAX;
+
+	for (uint32_t i = 0; g->id == 1 && i < n->n_groups; i++)
+	{
+		const GroupPlacement *placed = node__placement(n->groups[i]);
+		uint64_t index = placed != NULL ? index_on_most_replicas(g, placed) : UINT64_MAX;
+
+		least = index < least ? index : least;
+	}
+	return least;
 }
 
 /* Return where a member's log starts, or UINT64_MAX if it has not reported that. */

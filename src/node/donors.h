@@ -7,6 +7,8 @@
 
 #include "node_internal.h"
 
+/* Does this node know how much of the group's log that member has? */
+bool node__has_reported(const NodeGroup *g, NdNodeId id);
 /* Is this data node an eligible donor in all data groups, as far as this node knows? */
 bool node__whole(const Node *n, NdNodeId id);
 /*
@@ -14,6 +16,11 @@ bool node__whole(const Node *n, NdNodeId id);
  * cluster has not released the entries in between.
  */
 uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted);
+/*
+ * If g is group 1, return its last entry that most replicas of each placed group have. Returns
+ * UINT64_MAX if there is no such limit.
+ */
+uint64_t node__index_on_placed_groups(const NodeGroup *g);
 /* Does the log of a witness that stays start above what some data voter has stored? */
 bool node__witness_lacks_needed_entries(const NodeGroup *g);
 /* Call this when a member wants to truncate the log further than the cluster has released. */

@@ -13,7 +13,7 @@
  *
  * Where there are copies a member that lags, or waits for the log behind a seed, holds only a part that is bounded: hold_bytes beyond keep_bytes, while it is connected or was of late,
  * and while the disk has space. Who needs what is gone already holds nothing. So a log does not outgrow keep_bytes for a member that is away.
- * Both amounts shrink as the disk fills (retention.h). A witness keeps more (witness.h, invariant 4).
+ * Both amounts shrink as the disk fills (retention.h). A witness keeps more (witness.h, invariant 4), and the replicas of a group without a majority have no time limit (donors.c).
  *
  * What is above the newest checkpoint cannot be cut. One is taken each `checkpoint_every` entries (deliver.c), and earlier when nothing else holds files that are longer than
  * keep_bytes by a quarter; but not for less than the checkpoints of all groups take, twice over: their own records would fill what they free.
@@ -185,7 +185,7 @@ static uint64_t members_lack(NodeGroup *g)
 	for (uint32_t i = 0; i < n->goal.n; i++)
 		if (node__is_placed(g, n->goal.members[i].node))
 			limit = min64(limit, member_lacks(g, n->goal.members[i].node));
-	return limit;
+	return min64(limit, node__index_on_placed_groups(g));
 }
 
 static uint64_t hold_bytes(const NodeGroup *g)

@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The last node of a lost cluster keeps every commit that has reached its log."""
-from harness import Cluster, equal, fails, main, poll, setup, test
+import os
+
+from harness import Cluster, equal, fails, long_test, main, poll, setup, test
 import replicas
 from scenario import local, make, release, stop_applier, stopped
 import stuck
@@ -69,6 +71,27 @@ def the_backlog_is_applied(_):
         adopt(c)
         c.execute(1, BOTH)
         equal(c.execute(1, ROWS), [("52", "51")])
+
+
+@long_test
+def the_new_cluster_forgets_an_unfinished_copy(_):
+    with new_cluster() as c:
+        make_tables(c)
+        c.execute(1, BOTH)
+        c.drop_other_database(3)
+        stop_applier(c, 3, "copy-all")
+        with c.connect(3, consistency="local") as session:
+            session.send("SELECT nodedb.rebuild()")
+            stopped(c, 3, "copy-all")
+            local(c, 3, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity"
+                        " WHERE query = 'SELECT nodedb.rebuild()'")
+        stop_applier(c, 3, "")
+        lose_others(c)
+        local(c, 3, ABANDON)
+        adopt(c)
+        equal(os.path.exists(c.servers[1].data + "/nodedb_incoming"), False, "the copy exists")
+        equal(c.execute(1, "TABLE nodedb.copies"), [])
+        equal(c.execute(1, ROWS), [("1", "1")])
 
 
 @test

@@ -12,7 +12,7 @@ import threading
 from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, test
 import manual
 import replicas
-from scenario import SECONDS, local, make, metric, same_schema
+from scenario import SECONDS, local, make, metric, release, same_schema, stop_applier, stopped
 
 setup(nodes=3, factor=2, init_options="data_groups => 3")
 
@@ -88,6 +88,40 @@ def the_survivor_continues_and_the_lost_node_returns(c):
     c.execute(2, "DELETE FROM two WHERE id = 1; DELETE FROM three")
     bring_back(c)
     equal(keys_of(c, 3, "two"), {2})
+
+
+@long_test
+def a_node_copy_does_not_replace_the_survivors_rows(c):
+    """Node 2 gets its copy from node 1, which has begun to load the recovered group."""
+    arrange(c)
+    c.execute(1, "INSERT INTO two VALUES (1)")
+    c.drop_other_database(2)
+    stop_applier(c, 1, "move-rows")
+    stop_applier(c, 2, "copy-files")
+    with c.connect(2, consistency="local") as session:
+        session.send("SELECT nodedb.rebuild()")
+        stopped(c, 2, "copy-files")
+        c.kill(2)
+    c.kill(3)
+    c.start(2)
+    recover(c)
+    stopped(c, 1, "move-rows")
+    stop_applier(c, 2, "")
+    sealed = os.path.join(c.servers[2].data, "nodedb_incoming", "COMPLETE")
+
+    def has_decided():
+        release(c, 2, "copy-files")
+        return os.path.exists(sealed) or "copy waits" in local(c, 2, "SELECT nodedb.status()")
+
+    poll("the copy", has_decided, SECONDS)
+    equal(os.path.exists(sealed), False, "the copy is sealed")
+    stop_applier(c, 1, "")
+    release(c, 1, "move-rows")
+    poll("the copy to be sealed", lambda: os.path.exists(sealed), SECONDS)
+    c.start(3)
+    poll("the takeover", lambda: not os.path.exists(sealed), SECONDS)
+    bring_back(c)
+    equal(keys_of(c, 2, "two"), {1})
 
 
 def kill_during(c, statements, acknowledged):

@@ -798,6 +798,26 @@ static void a_node_copy_may_lack_groups(void **state)
 	commit_at(receiver, 2);
 }
 
+static void take_seeds(NdNodeId donor, NodeCopyCheckpoint seeds[2])
+{
+	for (NdGroupId g = 1; g <= 2; g++)
+	{
+		NdBuf seed;
+
+		nd_buf_init(&seed);
+		assert_int_equal(kit_seed(kit, donor, g, &seed), ND_OK);
+		assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &seeds[g - 1]), ND_OK);
+		nd_buf_free(&seed);
+	}
+}
+
+static void assert_copy_waits(NdNodeId receiver, const NodeCopyCheckpoint seeds[2])
+{
+	for (int t = 0; t < 5 * KIT_ELECTION; t++, run_ticks(1))
+		assert_int_equal(node_hold(node_of(receiver), seeds, 2), ND_BUSY);
+	assert_non_null(strstr(kit->nodes[receiver].alarm, "only ready replica"));
+}
+
 static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 {
 	NodeCopyCheckpoint seeds[2];
@@ -810,24 +830,115 @@ static void a_node_copy_waits_rather_than_replace_the_last_replica(void **state)
 	set_factor(1);
 	donor = node_in(2, REPLICA_ABSENT);
 	receiver = node_in(2, REPLICA_READY);
-	for (NdGroupId g = 1; g <= 2; g++)
-	{
-		NdBuf seed;
-
-		nd_buf_init(&seed);
-		assert_int_equal(kit_seed(kit, donor, g, &seed), ND_OK);
-		assert_int_equal(node_copy_checkpoint_read(seed.data, seed.len, &seeds[g - 1]), ND_OK);
-		nd_buf_free(&seed);
-	}
-	for (int t = 0; t < 5 * KIT_ELECTION; t++, run_ticks(1))
-		assert_int_equal(node_hold(node_of(receiver), seeds, 2), ND_BUSY);
-	assert_non_null(strstr(kit->nodes[receiver].alarm, "only ready replica"));
+	take_seeds(donor, seeds);
+	assert_copy_waits(receiver, seeds);
 
 	/* The waiting node must still supply the replica that it waits for. */
 	set_factor(2);
 	WAIT_FOR(node_hold(node_of(receiver), seeds, 2) == ND_OK);
 	assert_int_equal(node_group_status(node_of(receiver), 2, &status), ND_OK);
 	assert_null(status.alarm);
+}
+
+/* Such a donor has the group's log, so its seed looks like that of a ready replica. */
+static void a_node_copy_waits_if_its_donor_was_still_loading(void **state)
+{
+	NodeCopyCheckpoint seeds[2];
+	NdNodeId donor;
+	NdNodeId receiver;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(1);
+	donor = node_in(2, REPLICA_ABSENT);
+	receiver = node_in(2, REPLICA_READY);
+	hosts[donor].paused = true;
+	assert_int_equal(move(1, 2, receiver, donor), ND_OK);
+	WAIT_FOR(hosts[donor].states[2] == REPLICA_COPYING && view_of(donor, 2)->in_step);
+	for (int i = 0; i < 40; i++)
+		commit_at(receiver, 2);
+	take_seeds(donor, seeds);
+	assert_true(seeds[1].index > 0);
+	seeds[1].lacks_rows = true;
+	assert_copy_waits(receiver, seeds);
+	hosts[donor].paused = false;
+	WAIT_FOR(node_hold(node_of(receiver), seeds, 2) == ND_OK);
+}
+
+/* A replica is COPYING while it is detached from a group without a majority. */
+static void a_node_copy_waits_rather_than_replace_detached_rows(void **state)
+{
+	NodeCopyCheckpoint seeds[2];
+	NdNodeId receiver;
+
+	(void) state;
+	start_cluster(3, 2);
+	set_factor(2);
+	kit_stop(kit, node_in(2, REPLICA_READY), true);
+	receiver = node_in(2, REPLICA_READY);
+	run_ticks(5 * KIT_ELECTION);
+	hosts[receiver].paused = true;
+	set_state(receiver, 2, REPLICA_COPYING);
+	take_seeds(node_in(2, REPLICA_ABSENT), seeds);
+	assert_copy_waits(receiver, seeds);
+}
+
+/* Stop one of group 2's two replicas, and return it. */
+static NdNodeId stop_replica_of_a_pair(uint64_t hold_bytes)
+{
+	NdNodeId absent;
+
+	start_cluster(5, 2);
+	set_factor(2);
+	kit->config.hold_ticks = 1;
+	kit->config.hold_bytes = hold_bytes;
+	for (NdNodeId id = 1; id <= 5; id++)
+	{
+		kit_stop(kit, id, false);
+		start_node(id);
+	}
+	run_ticks(5 * KIT_ELECTION);
+	absent = node_in(2, REPLICA_READY);
+	kit_stop(kit, absent, true);
+	run_ticks(5 * KIT_ELECTION);
+	return absent;
+}
+
+/* Group 1 grows while the absent replica is down, and then only that replica is left. */
+static NdStatus recover_from(NdNodeId absent)
+{
+	NodeRecovery recovery = {.group = 2, .requested_at = 1};
+	NdNodeId caller = node_in(2, REPLICA_ABSENT);
+	NdStatus status;
+
+	for (int i = 0; i < 400; i++)
+		commit_at(caller, 1);
+	kit_stop(kit, node_in(2, REPLICA_READY), true);
+	start_node(absent);
+	run_ticks(10 * KIT_ELECTION);
+	WAIT_FOR((status = node_recover_group(node_of(caller), &recovery)) != ND_BUSY);
+	assert_int_equal(recovery.survivor, absent);
+	return status;
+}
+
+static void group_1_is_retained_for_most_replicas_of_a_group(void **state)
+{
+	NdNodeId absent = stop_replica_of_a_pair(1 << 30);
+
+	(void) state;
+	assert_int_equal(recover_from(absent), ND_OK);
+	assert_int_equal(kit->nodes[absent].copies_wanted, 0);
+	WAIT_FOR(store_first_index(kit->nodes[node_in(2, REPLICA_ABSENT)].store, 1) > 100);
+}
+
+static void a_node_that_needs_a_copy_is_refused_as_a_survivor(void **state)
+{
+	NdNodeId absent = stop_replica_of_a_pair(1);
+
+	(void) state;
+	assert_int_equal(recover_from(absent), ND_COMPACTED);
+	assert_true(kit->nodes[absent].copies_wanted > 0);
+	assert_int_equal(view_of(absent, 2)->count, 2);
 }
 
 static bool is_voided(NdNodeId id, TxnId txn, DisputePart part)
@@ -1227,6 +1338,10 @@ int main(void)
 		TEST(a_replica_whose_log_was_cut_is_loaded_again),
 		TEST(a_node_copy_may_lack_groups),
 		TEST(a_node_copy_waits_rather_than_replace_the_last_replica),
+		TEST(a_node_copy_waits_if_its_donor_was_still_loading),
+		TEST(a_node_copy_waits_rather_than_replace_detached_rows),
+		TEST(group_1_is_retained_for_most_replicas_of_a_group),
+		TEST(a_node_that_needs_a_copy_is_refused_as_a_survivor),
 		TEST(the_replicas_of_a_group_decide_its_disputes),
 		TEST(each_part_of_a_transaction_is_decided_alone),
 		TEST(a_group_without_a_majority_can_be_detached),

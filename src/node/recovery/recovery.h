@@ -64,7 +64,8 @@ typedef struct NodeRecovery
  * and a call for a working group that has been recovered returns the last result again.
  *
  * After these errors the call has changed nothing: ND_INVALID (the group is not placed, or has a
- * leader) and ND_NOTFOUND (no connected node has all its rows).
+ * leader), ND_NOTFOUND (no connected node has all its rows) and ND_COMPACTED (the node in `survivor`
+ * lacks truncated entries of group 1).
  */
 NdStatus node_recover_group(Node *n, NodeRecovery *recovery);
 

@@ -14,6 +14,7 @@
 #include <string.h>
 
 #include "recovery_internal.h"
+#include "node/donors.h"
 #include "node/routes_internal.h"
 
 #define MESSAGE_FORMAT 0x80
@@ -315,6 +316,12 @@ static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 		return ND_BUSY;
 	if (best == NULL)
 		return recovery->stage == RECOVERY_ASKING ? ND_NOTFOUND : ND_BUSY;
+	/* Such a node cannot apply the group's log or pass its rows on, and a copy would replace them. */
+	if (recovery->stage == RECOVERY_ASKING && !node__whole(g->node, best->node))
+	{
+		recovery->survivor = best->node;
+		return node__has_reported(node__group(g->node, 1), best->node) ? ND_COMPACTED : ND_BUSY;
+	}
 	/* A request cannot be undone, and the recovery could not finish without the sequencer. */
 	if (recovery->stage == RECOVERY_ASKING && node__group_leader(g->node->sequencer_group) == 0)
 		return ND_BUSY;

@@ -203,8 +203,12 @@ bool diagnose_group(Diagnosis *t)
 	else if (copy_is_wanted() && copy_last_replica() != 0)
 	{
 		t->clients = "The node copy waits, and so do moves to this node.";
-		t->remedy = "Keep this node's data. Start the group's other nodes, move its replica, or "
-					"raise the replication factor.";
+		t->remedy = copy_shared->log_needs_copy
+						? "Keep this node's data, and start the group's other nodes. If they are "
+						  "lost, save the group's rows here with nodedb.read_consistency = local, "
+						  "and restore the cluster from a backup."
+						: "Keep this node's data. Start the group's other nodes, move its replica, "
+						  "or raise the replication factor.";
 	}
 	else
 	{

@@ -7,6 +7,7 @@
  * 2. A file in the log directory records an abandonment before the node commits anything alone.
  */
 #include "adopt_server.h"
+#include "copies.h"
 #include "state/member/listen_address.h"
 
 #include "node/recovery/recovery.h"
@@ -143,6 +144,7 @@ static void stop_node(void)
 		status_state(MEMBER_FAILED, "it is leaving its cluster");
 	stop_helper(&nodedb_shared->applier_pid);
 	stop_helper(&nodedb_shared->guard_pid);
+	copies_forget();
 	node_destroy(rw.node);
 	rw.node = NULL;
 	listen_address_pin(false);

@@ -117,6 +117,7 @@ static void open_new_store(void)
 	StoreIdentity unborn = rw.identity;
 	NdStatus status;
 
+	copies_forget();
 	unborn.incarnation = 0;
 	rw.unborn = true;
 	status = store_identity_write(rw.vfs, rw.dir, &unborn);

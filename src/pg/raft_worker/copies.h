@@ -22,5 +22,7 @@ extern void copies_wanted(void *ctx, NdGroupId group);
  * the ledger has been read and before the node runs.
  */
 extern void copies_plant(Store *store);
+/* Discard an incoming copy when a membership ends or begins, because it belongs to the old one. */
+extern void copies_forget(void);
 
 #endif

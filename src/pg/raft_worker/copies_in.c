@@ -19,6 +19,7 @@
  */
 #include "raft_worker/copies_internal.h"
 #include "raft_worker/locks.h"
+#include "util/latch_sleep.h"
 #include "util/malloc_policy.h"
 
 #include <signal.h>
@@ -467,6 +468,21 @@ static void read_seeds(void)
 	}
 }
 
+/* Only the recovered copy shows which groups the donor was loading when its backup ended. */
+static void mark_unready_groups(void)
+{
+	FILE *file = AllocateFile(COPY_UNREADY_FILE, "r");
+	unsigned group;
+
+	if (file == NULL)
+		ereport(ERROR, (errcode_for_file_access(),
+						errmsg("could not open file \"%s\": %m", COPY_UNREADY_FILE)));
+	while (fscanf(file, "%u", &group) == 1)
+		for (uint32 i = 0; i < n_seeds; i++)
+			seeds[i].lacks_rows |= seeds[i].group == group;
+	FreeFile(file);
+}
+
 /* Whether the copied tables contain this entry. Index 0 stands for no entry. */
 static bool has_entry(NdGroupId wanted_group, uint64 wanted_index)
 {
@@ -509,10 +525,10 @@ static bool sender_is_lost(TimestampTz now)
 static void track_transfer(void)
 {
 	static TimestampTz held_at = 0;
-	static NdStatus held = ND_BUSY;
 	CopyInState state = (CopyInState) pg_atomic_read_u32(&copy_shared->in_state);
 	TimestampTz now = GetCurrentTimestamp();
 	StuckSubject stuck;
+	NdStatus held;
 
 	answer_slots();
 	if (receiver_failed())
@@ -534,16 +550,13 @@ static void track_transfer(void)
 	}
 	pg_read_barrier();
 	if (n_seeds == 0)
-	{
 		read_seeds();
-		held = ND_BUSY;
-		held_at = 0;
-	}
-	if (TimestampDifferenceExceeds(held_at, now, TICK_MS))
-	{
-		held = node_hold(rw.node, seeds, n_seeds);
-		held_at = now;
-	}
+	if (!TimestampDifferenceExceeds(held_at, now, TICK_MS))
+		return;
+	if (state == COPY_IN_READY)
+		mark_unready_groups();
+	held = node_hold(rw.node, seeds, n_seeds);
+	held_at = now;
 	if (held == ND_COMPACTED)
 	{
 		end_attempt(COPY_FAILURE_ERROR,
@@ -756,6 +769,18 @@ static void check_leftovers(void)
 	cleaned = true;
 	if (access(COPY_REPLACED, F_OK) == 0)
 		(void) worker_start(WORKER_COPY_CLEANER, InvalidOid, NULL);
+}
+
+void copies_forget(void)
+{
+	while (worker_is_running(&receiver))
+	{
+		TerminateBackgroundWorker(receiver);
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
+	}
+	takeover_remove(COPY_INCOMING);
+	copy_shared->log_needs_copy = false;
+	pg_atomic_write_u32(&copy_shared->wanted, 0);
 }
 
 static bool has_missing_entries(void)

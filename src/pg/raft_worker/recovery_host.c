@@ -55,6 +55,13 @@ void recovery_host_turn(NodedbCommand *c)
 					 psprintf("cannot recover data group %u without a replica", recovery->group),
 					 "No connected node has all rows of the group.",
 					 "Start a node that has a replica, or restore the cluster from a backup.");
+	else if (status == ND_COMPACTED)
+		fail_command(status,
+					 psprintf("cannot recover data group %u because node %u is too far behind",
+							  recovery->group, recovery->survivor),
+					 "That node has the group's newest rows, but cannot serve them until it has "
+					 "caught up in group 1. Nothing was changed.",
+					 "See nodedb.status() on that node, and try again when it has caught up.");
 	else if (status != ND_BUSY)
 		fail_command(status, psprintf("could not recover data group %u", recovery->group),
 					 "This node has stopped.", "See nodedb.status().");

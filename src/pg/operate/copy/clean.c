@@ -13,6 +13,7 @@
 
 #include "nodedb.h"
 #include "state/member/databases.h"
+#include "state/replica/move_state.h"
 #include "state/worker/databases_run.h"
 
 #include "access/transam.h"
@@ -129,10 +130,10 @@ static const char drop_subscriptions[] =
 char *clean_survey(void)
 {
 	return psprintf(
-		"%s%s",
+		"%s%s%s",
 		standalone_export("SELECT oid FROM pg_catalog.pg_database WHERE " OTHER_DATABASE,
 						  DATABASES_FILE),
-		replicated_survey());
+		standalone_export(MOVE_UNREADY_GROUPS_SQL, COPY_UNREADY_FILE), replicated_survey());
 }
 
 static void drop_databases(StringInfo script)

@@ -5,6 +5,7 @@
 
 #include "placement.h"
 #include "shmem.h"
+#include "state/replica/move_state.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 
@@ -35,7 +36,8 @@ NdGroupId copy_last_replica(void)
 	NdNodeId nodes[RAFT_MEMBERS_MAX];
 
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= placement_groups(); group++)
-		if (replica_status_is_placed(group) && !replicas_group_is_remote(group) &&
+		if (replica_status_is_placed(group) &&
+			move_replica_state(move_phase(group)) != REPLICA_ABSENT &&
 			replicas_ready_nodes(group, nodes) == 0)
 			return group;
 	return 0;

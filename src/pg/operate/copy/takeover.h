@@ -13,6 +13,8 @@
 #define COPY_COMPLETE "COMPLETE"
 /* Written for the raft worker. Each line has a group and its last entry in the copy's tables. */
 #define COPY_VECTOR_FILE COPY_INCOMING "/vector"
+/* Also for the raft worker. Each line has a group whose rows are not ready in the copy. */
+#define COPY_UNREADY_FILE COPY_INCOMING "/unready"
 
 /* Called from _PG_init(). Completes or undoes a pending takeover. */
 extern void takeover_init(void);

@@ -23,6 +23,9 @@
 #define MOVE_JOURNAL_FILE MOVE_JOURNAL_DIRECTORY "/pgsql_tmp_nodedb_move"
 #define MOVE_ERROR_BYTES 256
 #define MOVE_REPORTS 128
+/* Lists the groups that are not ready, in a server that runs without this library's shared state. */
+#define MOVE_UNREADY_GROUPS_SQL                                                                    \
+	"SELECT objoid FROM pg_catalog.pg_shseclabel WHERE classoid = tableoid"
 
 /* The driver knows the second and third as COPYING, and the last two as ABSENT. */
 typedef enum MovePhase
