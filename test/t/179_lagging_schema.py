@@ -2,7 +2,7 @@
 """A node that a schema change has not waited for runs no strong statement under the old schema."""
 from contextlib import ExitStack, contextmanager
 
-from harness import Cluster, equal, fails, main, poll, setup, test
+from harness import Cluster, Error, equal, fails, main, poll, setup, test
 from scenario import local, make, overtake
 from workers import paused
 
@@ -110,6 +110,15 @@ KEPT_CASES = [
      "PREPARE kept AS " + INSERT, "40001")]
 
 
+LIMIT = "CREATE OR REPLACE FUNCTION ok(n int) RETURNS bool IMMUTABLE RETURN n < %d;"
+# The session's caches must not outlast the retry. The schema, the change, a statement, its result.
+CACHED_CASES = [
+    (LABELS + ";" + ROUTINE % "RETURN (SELECT count(*) FROM t WHERE label = $$a$$);", SHIFT,
+     "SELECT f()", "0"),
+    (LIMIT % 50 + "CREATE DOMAIN d int CHECK (ok(VALUE)); CREATE TABLE t (id d)", LIMIT % 5,
+     "INSERT INTO t VALUES (7) RETURNING id", "23514")]
+
+
 def expect(session, statement, expected):
     if len(expected) == 5:
         fails(expected, session.result)
@@ -191,6 +200,22 @@ def an_analysis_under_the_old_schema_is_not_kept(c):
             with paused(c, 3, "applier"):
                 overtake(c, 1, change)
                 send_and_await_wait(c, session, statement)
+            expect(session, statement, expected)
+
+
+@test
+def a_retry_uses_nothing_that_was_cached_under_the_old_schema(c):
+    for schema, change, statement, expected in CACHED_CASES:
+        make(c, RESET, schema)
+        with c.connect(3) as session:
+            with paused(c, 3, "applier"):
+                overtake(c, 1, change)
+                send_and_await_wait(c, session, statement)
+            try:
+                equal(session.result(), [(expected,)])
+            except Error as error:
+                assert error.sqlstate in ("40001", expected), error
+            session.send(statement)
             expect(session, statement, expected)
 
 

@@ -11,6 +11,8 @@
 #include "state/member/databases.h"
 #include "wait.h"
 
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_namespace.h"
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/inval.h"
@@ -71,10 +73,23 @@ void schema_version_will_change(void)
 	changing_lxid = pg_lxid(MyProc);
 }
 
+/*
+ * PostgreSQL keeps plans and domain constraints that name a changed enum label or function. If the
+ * change's COMMIT has not waited for this node, sessions may have built them after it returned.
+ */
+static void discard_cached_plans(void)
+{
+	CacheInvalidateCatalog(NamespaceRelationId);
+	CacheInvalidateCatalog(ConstraintRelationId);
+}
+
 void schema_version_note(uint64 index)
 {
-	if (changing_lxid == pg_lxid(MyProc))
-		raise_index(index);
+	if (changing_lxid != pg_lxid(MyProc))
+		return;
+	raise_index(index);
+	if (replayed_reaches > SCHEMA_REACHES_ALL && schema_version_lagged_at(GetCurrentTimestamp()))
+		discard_cached_plans();
 }
 
 SchemaVersion schema_version_get(void)
