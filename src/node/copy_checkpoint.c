@@ -15,8 +15,6 @@
 #include "node/placement/replicas_internal.h"
 
 #define MAGIC UINT32_C(0x44534e4e) /* "NNSD" */
-#define ONLY_REPLICA_ALARM                                                                         \
-	"this node needs a node copy, but has the only ready replica of this group"
 
 /* ---- encoding ---- */
 
@@ -266,7 +264,7 @@ static bool may_have_last_rows(NodeGroup *g)
 
 static void clear_obsolete_alarm(NodeGroup *g)
 {
-	if (g->alarm == NULL || strcmp(g->alarm, ONLY_REPLICA_ALARM) != 0 || may_have_last_rows(g))
+	if (g->alarm == NULL || strcmp(g->alarm, NODE_COPY_WAITS_ALARM) != 0 || may_have_last_rows(g))
 		return;
 	g->alarm = NULL;
 	g->node->changed = true;
@@ -281,7 +279,7 @@ static NdStatus hold_group(NodeGroup *g, const NodeCopyCheckpoint *seed)
 	if (status != ND_OK || !(is_empty || seed->lacks_rows) || !may_have_last_rows(g))
 		return status;
 	if (g->alarm == NULL)
-		node__alarm(g, ONLY_REPLICA_ALARM);
+		node__alarm(g, NODE_COPY_WAITS_ALARM);
 	return ND_BUSY;
 }
 

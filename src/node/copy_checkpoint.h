@@ -56,6 +56,9 @@
  * truncated above lagging members only once all members have set it (truncate.c).
  */
 #define NODE_COPY_CHECKPOINT_FORMAT 1
+/* A group's alarm while invariant 6 delays a copy. */
+#define NODE_COPY_WAITS_ALARM                                                                      \
+	"this node needs a node copy, but has the only ready replica of this group"
 
 typedef struct NodeCopyCheckpoint
 {

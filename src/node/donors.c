@@ -29,7 +29,7 @@
  * With a replication factor, all this concerns only group 1. A replica of another group that lacks
  * truncated entries loads that group's rows again (replicas.c). Its source must have caught up in
  * group 1, and a node copy would replace the source's rows. So group 1's log is retained for most
- * replicas of every group, however long they are absent, within the size limit of truncate.c.
+ * replicas of every group, however long they are absent, as far as the disk allows (retention.h).
  *
  * Until all members support the record, each node decides from the reports that it has received.
  */

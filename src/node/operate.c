@@ -118,13 +118,14 @@ NdNodeId node_log_held_by(Node *n)
 		const RaftConfiguration *c = raft_configuration(g->raft);
 		uint64_t cut = g->applied_durable < g->checkpoint ? g->applied_durable : g->checkpoint;
 
-		for (uint32_t k = 0; g->id != ND_GROUP_META && !node__ships(g) && k < c->n; k++)
+		for (uint32_t k = 0; g->id != ND_GROUP_META && k < c->n; k++)
 		{
 			NdNodeId node = c->members[k].node;
 			const GroupPeer *p = node__group_peer(g, node, false);
 			uint64_t stored = p != NULL ? p->stored : 0;
 
-			if (node != n->config.self && cut > stored && cut - stored > most)
+			if (node != n->config.self && cut > stored && cut - stored > most &&
+				(!node__ships(g) || node__is_retained(g, stored + 1)))
 			{
 				most = cut - stored;
 				holder = node;

@@ -13,7 +13,7 @@
  *
  * Where there are copies a member that lags, or waits for the log behind a seed, holds only a part that is bounded: hold_bytes beyond keep_bytes, while it is connected or was of late,
  * and while the disk has space. Who needs what is gone already holds nothing. So a log does not outgrow keep_bytes for a member that is away.
- * Both amounts shrink as the disk fills (retention.h). A witness keeps more (witness.h, invariant 4), and the replicas of a group without a majority have no time limit (donors.c).
+ * Both amounts shrink as the disk fills (retention.h). A witness keeps more (witness.h, invariant 4), and only the disk limits what is kept for most replicas of a placed group (donors.c).
  *
  * What is above the newest checkpoint cannot be cut. One is taken each `checkpoint_every` entries (deliver.c), and earlier when nothing else holds files that are longer than
  * keep_bytes by a quarter; but not for less than the checkpoints of all groups take, twice over: their own records would fill what they free.
@@ -185,18 +185,18 @@ static uint64_t members_lack(NodeGroup *g)
 	for (uint32_t i = 0; i < n->goal.n; i++)
 		if (node__is_placed(g, n->goal.members[i].node))
 			limit = min64(limit, member_lacks(g, n->goal.members[i].node));
-	return min64(limit, node__index_on_placed_groups(g));
+	return limit;
 }
 
-static uint64_t hold_bytes(const NodeGroup *g)
+/* How much log may be kept beyond keep_bytes; `wanted` applies unless the host has configured it. */
+static uint64_t hold_bytes(const NodeGroup *g, uint64_t wanted)
 {
 	const Node *n = g->node;
 
 	if (store_full(n->store))
 		return 0;
-	if (n->config.hold_bytes > 0)
-		return min64(n->config.hold_bytes, n->hold_bytes_max);
-	return min64(g->keep_bytes > HOLD_BYTES_LEAST ? g->keep_bytes : HOLD_BYTES_LEAST, n->hold_bytes_max);
+	/* no sums that could wrap: keep_bytes may be anything */
+	return min64(min64(n->config.hold_bytes > 0 ? n->config.hold_bytes : wanted, n->hold_bytes_max), UINT64_MAX - g->keep_bytes);
 }
 
 /* The last entry that nobody needs; keep_bytes aside. */
@@ -249,6 +249,11 @@ static uint64_t max64(uint64_t a, uint64_t b)
 	return a > b ? a : b;
 }
 
+bool node__is_retained(const NodeGroup *g, uint64_t index)
+{
+	return g->keep_bytes < UINT64_MAX / 2 && is_beyond(g, index, g->keep_bytes + g->keep_bytes / 4);
+}
+
 void node__truncate(NodeGroup *g)
 {
 	Node	   *n = g->node;
@@ -258,9 +263,10 @@ void node__truncate(NodeGroup *g)
 	uint64_t	slack = g->keep_bytes / 8;
 	uint64_t	limit;
 	uint64_t	held_above;
-	uint64_t	hold;
+	uint64_t	needed_above;
 	StorePosition kept_from;
 	StorePosition held_from;
+	StorePosition needed_from;
 	StorePosition at;
 	NdStatus	status;
 
@@ -268,12 +274,12 @@ void node__truncate(NodeGroup *g)
 		return;
 	limit = dispensable(g);
 	held_above = cut <= limit ? members_lack(g) : 0;
-	/* no sums that could wrap: keep_bytes may be anything */
-	hold = min64(hold_bytes(g), UINT64_MAX - g->keep_bytes);
+	needed_above = cut <= limit ? node__index_on_placed_groups(g) : UINT64_MAX;
 	kept_from = store_horizon(n->store, g->keep_bytes);
-	held_from = store_horizon(n->store, g->keep_bytes + hold);
+	held_from = store_horizon(n->store, g->keep_bytes + hold_bytes(g, max64(g->keep_bytes, HOLD_BYTES_LEAST)));
+	needed_from = store_horizon(n->store, g->keep_bytes + hold_bytes(g, UINT64_MAX));
 	while (cut <= limit && store_position(n->store, g->id, cut, &at) == ND_OK &&
-		   store_is_before(at, cut > held_above ? held_from : kept_from))
+		   store_is_before(at, cut > needed_above ? needed_from : cut > held_above ? held_from : kept_from))
 		cut++;
 	if (cut > g->checkpoint && g->delivered > g->checkpoint && g->keep_bytes > 0 &&
 		is_beyond(g, g->checkpoint + 1, g->keep_bytes + 2 * slack) && is_beyond(g, g->checkpoint + 1, 2 * checkpoint_bytes(n)))

@@ -913,6 +913,10 @@ static NdStatus recover_from(NdNodeId absent)
 
 	for (int i = 0; i < 400; i++)
 		commit_at(caller, 1);
+	if (store_first_index(kit->nodes[caller].store, 1) < 100)
+		assert_int_equal(node_log_held_by(node_of(caller)), absent);
+	else
+		assert_int_equal(node_log_held_by(node_of(caller)), 0);
 	kit_stop(kit, node_in(2, REPLICA_READY), true);
 	start_node(absent);
 	run_ticks(10 * KIT_ELECTION);

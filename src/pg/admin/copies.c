@@ -75,6 +75,9 @@ void copy_await(void)
 
 		/* After a refusal the log may request a copy again before this check, so count stops. */
 		(void) copy_stopped(&error, &stops);
+		if (!is_wanted && error.message[0] == '\0')
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("the node copy was canceled"), errhint("See nodedb.status().")));
 		if (!is_wanted || stops != stops_before)
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("%s", error.message),

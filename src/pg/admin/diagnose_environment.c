@@ -4,6 +4,7 @@
  */
 #include "operate/backup/backup.h"
 #include "state/member/backup_interval.h"
+#include "node/copy_checkpoint.h"
 #include "operate/copy/copy.h"
 #include "state/applier/aside_list.h"
 #include "state/member/damage.h"
@@ -200,13 +201,13 @@ bool diagnose_group(Diagnosis *t)
 			"them, and join as a new node from a new data directory.",
 			nodedb_shared->self);
 	}
-	else if (copy_is_wanted() && copy_last_replica() != 0)
+	else if (strcmp(text, NODE_COPY_WAITS_ALARM) == 0)
 	{
 		t->clients = "The node copy waits, and so do moves to this node.";
 		t->remedy = copy_shared->log_needs_copy
 						? "Keep this node's data, and start the group's other nodes. If they are "
-						  "lost, save the group's rows here with nodedb.read_consistency = local, "
-						  "and restore the cluster from a backup."
+						  "lost or need a copy too, save the group's rows here with "
+						  "nodedb.read_consistency = local, and restore the cluster from a backup."
 						: "Keep this node's data. Start the group's other nodes, move its replica, "
 						  "or raise the replication factor.";
 	}
