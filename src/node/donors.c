@@ -30,6 +30,7 @@
  * truncated entries loads that group's rows again (replicas.c). Its source must have caught up in
  * group 1, and a node copy would replace the source's rows. So group 1's log is retained for most
  * replicas of every group, however long they are absent, as far as the disk allows (retention.h).
+ * A leader whose log starts too late for them transfers the group to a voter with a longer one.
  *
  * Until all members support the record, each node decides from the reports that it has received.
  */
@@ -136,27 +137,18 @@ static uint64_t index_on_half_of_voters(const NodeGroup *g)
 }
 
 /*
- * Return the last entry of g that most replicas of a placed group have. Replicas that need a node
- * copy anyway do not count, and the others must then make up the majority as far as they can.
+ * Return the last entry of g that most replicas of a placed group have. A replica that seems to need
+ * a node copy counts too, because after a crash it reports less than its log has.
  */
 static uint64_t index_on_most_replicas(const NodeGroup *g, const GroupPlacement *placed)
 {
-	uint64_t before_log = store_first_index(g->node->store, g->id) - 1;
 	uint64_t stored[RAFT_MEMBERS_MAX];
 	uint32_t count = 0;
-	uint32_t voters = 0;
 
 	for (const PlacedReplica *r = placed->replicas; r < placed->replicas + placed->count; r++)
-	{
-		if (!r->votes || (r->stage != PLACED_HELD && r->stage != PLACED_LEAVING))
-			continue;
-		voters++;
-		stored[count] = node__has_reported(g, r->node) ? stored_index(g, r->node) : before_log;
-		count += stored[count] >= before_log;
-	}
-	if (count == 0)
-		return UINT64_MAX;
-	return nth_largest(stored, count, voters / 2 < count ? voters / 2 + 1 : count);
+		if (r->votes && (r->stage == PLACED_HELD || r->stage == PLACED_LEAVING))
+			stored[count++] = stored_index(g, r->node);
+	return count > 0 ? nth_largest(stored, count, count / 2 + 1) : UINT64_MAX;
 }
 
 uint64_t node__index_on_placed_groups(const NodeGroup *g)
@@ -182,6 +174,32 @@ static uint64_t first_index(const NodeGroup *g, NdNodeId id)
 	if (id == g->node->config.self)
 		return store_first_index(g->node->store, g->id);
 	return p != NULL && p->first > 0 ? p->first : UINT64_MAX;
+}
+
+NdNodeId node__better_leader_for(NodeGroup *g, NdNodeId follower)
+{
+	Node *n = g->node;
+	const RaftConfiguration *c = raft_configuration(g->raft);
+	RaftStatus *status = &n->scratch_status;
+	uint64_t first = store_first_index(n->store, g->id);
+	uint64_t needed = first;
+
+	if (node__index_on_placed_groups(g) >= first - 1 || !node__has_replicas(n, follower))
+		return 0;
+	raft_status(g->raft, status);
+	for (uint32_t i = 0; i < status->n_peers; i++)
+		if (status->peers[i].node == follower)
+			needed = status->peers[i].next;
+	for (uint32_t i = 0; needed < first && i < status->n_peers; i++)
+	{
+		const RaftPeerStatus *peer = &status->peers[i];
+		const RaftMember *m = raft_configuration_find(c, peer->node);
+
+		if (m != NULL && is_data_voter(g, m) && node__connected(n, m->node) && peer->active &&
+			peer->match + 1 >= first && first_index(g, m->node) <= needed)
+			return m->node;
+	}
+	return 0;
 }
 
 bool node__witness_lacks_needed_entries(const NodeGroup *g)

@@ -21,6 +21,11 @@ uint64_t node__agreed_cut(NodeGroup *g, uint64_t wanted);
  * UINT64_MAX if there is no such limit.
  */
 uint64_t node__index_on_placed_groups(const NodeGroup *g);
+/*
+ * On the leader: if a placed group depends on this follower, and it needs entries that only other
+ * voters have, return one of those. Otherwise, return 0.
+ */
+NdNodeId node__better_leader_for(NodeGroup *g, NdNodeId follower);
 /* Does the log of a witness that stays start above what some data voter has stored? */
 bool node__witness_lacks_needed_entries(const NodeGroup *g);
 /* Call this when a member wants to truncate the log further than the cluster has released. */

@@ -16,6 +16,7 @@
 
 #include "node_internal.h"
 #include "copy_checkpoint.h"
+#include "donors.h"
 #include "node/placement/replicas_internal.h"
 
 #define PATIENCE 32				/* election timeouts of silence, then the shipment is given up and the log let go */
@@ -140,11 +141,19 @@ static NdStatus prepare(NodeGroup *g, Shipment *s)
 static void take_turn(NodeGroup *g, Shipment *s)
 {
 	Node	   *n = g->node;
+	NdNodeId	heir;
 	NdStatus	status;
 
 	/* Who was only thought to lack it has answered the core's announcement by then. */
 	if (n->tick < s->until_tick || under_way(n) >= NODE_SHIPMENTS_MAX || !node__ready(g))
 		return;
+	heir = node__better_leader_for(g, s->to);
+	if (heir != 0 && node_transfer(n, g->id, heir) == ND_OK)
+	{
+		node__log(n, 1, "group %u: transferring leadership to node %u, whose log has the entries that node %u needs", g->id, heir, s->to);
+		s->until_tick = n->tick + PATIENCE * n->config.election_ticks;
+		return;
+	}
 	status = prepare(g, s);
 	if (status == ND_OK)
 	{

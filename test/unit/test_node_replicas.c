@@ -935,6 +935,26 @@ static void group_1_is_retained_for_most_replicas_of_a_group(void **state)
 	WAIT_FOR(store_first_index(kit->nodes[node_in(2, REPLICA_ABSENT)].store, 1) > 100);
 }
 
+static void a_leader_with_a_short_log_gives_way_for_a_needed_replica(void **state)
+{
+	NdNodeId absent = stop_replica_of_a_pair(1 << 30);
+	NdNodeId small_disk = node_in(2, REPLICA_ABSENT);
+
+	(void) state;
+	kit_stop(kit, small_disk, false);
+	kit->config.hold_bytes = 1;
+	start_node(small_disk);
+	run_ticks(5 * KIT_ELECTION);
+	for (int i = 0; i < 400; i++)
+		commit_at(small_disk, 1);
+	assert_true(store_first_index(kit->nodes[small_disk].store, 1) > 100);
+	(void) node_transfer(node_of(kit_leader(kit, 1)), 1, small_disk);
+	WAIT_FOR(kit_leader(kit, 1) == small_disk);
+	start_node(absent);
+	WAIT_FOR(kit_status(kit, absent, 1)->delivered > 400);
+	assert_int_equal(kit->nodes[absent].copies_wanted, 0);
+}
+
 static void a_node_that_needs_a_copy_is_refused_as_a_survivor(void **state)
 {
 	NdNodeId absent = stop_replica_of_a_pair(1);
@@ -1345,6 +1365,7 @@ int main(void)
 		TEST(a_node_copy_waits_if_its_donor_was_still_loading),
 		TEST(a_node_copy_waits_rather_than_replace_detached_rows),
 		TEST(group_1_is_retained_for_most_replicas_of_a_group),
+		TEST(a_leader_with_a_short_log_gives_way_for_a_needed_replica),
 		TEST(a_node_that_needs_a_copy_is_refused_as_a_survivor),
 		TEST(the_replicas_of_a_group_decide_its_disputes),
 		TEST(each_part_of_a_transaction_is_decided_alone),

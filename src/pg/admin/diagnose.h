@@ -56,6 +56,7 @@ extern bool diagnose_http(Diagnosis *t);
 /* diagnose_copies.c: problems with node copies and backups. */
 extern bool diagnose_copy_has_stopped(void);
 extern bool diagnose_copy_stopped(Diagnosis *t);
+extern bool diagnose_copy_needed(Diagnosis *t);
 extern bool diagnose_backup_needed(Diagnosis *t);
 extern bool diagnose_backup_failing(Diagnosis *t);
 

@@ -8,6 +8,7 @@
 #include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "state/applier/stuck.h"
+#include "state/replica/replica_status.h"
 #include "utils/acl.h"
 
 /* A healthy node whose rebuild() was refused has no problem, and the caller has got the error. */
@@ -43,6 +44,20 @@ bool diagnose_copy_stopped(Diagnosis *t)
 					? psprintf("The error was: %s. %s%s%s", error.message, error.detail,
 							   error.detail[0] != '\0' ? " " : "", error.hint)
 					: "Members of pg_monitor can see the error here.";
+	return true;
+}
+
+bool diagnose_copy_needed(Diagnosis *t)
+{
+	const NodeMember *self = replica_status_member(nodedb_shared->self);
+
+	if (!copy_shared->log_needs_copy || diagnose_copy_has_stopped() || self == NULL ||
+		self->role != RAFT_VOTER)
+		return false;
+	t->state = "WAITS FOR A NODE COPY";
+	t->clients = "This node is too far behind to catch up from the log. Writes and strong reads "
+				 "fail here, and it serves no rows to other nodes.";
+	t->remedy = "The copy starts by itself. See nodedb.copies for the progress.";
 	return true;
 }
 

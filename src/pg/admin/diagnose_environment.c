@@ -422,6 +422,7 @@ int diagnose_all(Diagnosis *out)
 		return 1;
 	n = diagnose_stopped(out);
 	n += diagnose_group(&out[n]);
+	n += diagnose_copy_needed(&out[n]);
 	n += diagnose_isolation(&out[n]);
 	n += diagnose_no_majority(&out[n]);
 	n += diagnose_disk_full(&out[n]);

@@ -522,6 +522,14 @@ static bool sender_is_lost(TimestampTz now)
 									  (int) Min(Max(taken_ms, 2 * SILENCE_MS), COPY_PATIENCE_MS));
 }
 
+static bool has_missing_entries(void)
+{
+	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
+		if (nodedb_watermark(g) < missing_index[g])
+			return true;
+	return false;
+}
+
 static void track_transfer(void)
 {
 	static TimestampTz held_at = 0;
@@ -561,6 +569,12 @@ static void track_transfer(void)
 	{
 		end_attempt(COPY_FAILURE_ERROR,
 					"the other nodes truncated their logs while the copy was being prepared");
+		return;
+	}
+	if (state == COPY_IN_READY && copy_last_replica() != 0 && copy_shared->log_needs_copy &&
+		!has_missing_entries())
+	{
+		fail_attempt("this node is catching up from the log");
 		return;
 	}
 	if (state == COPY_IN_READY && held == ND_OK)
@@ -781,14 +795,6 @@ void copies_forget(void)
 	takeover_remove(COPY_INCOMING);
 	copy_shared->log_needs_copy = false;
 	pg_atomic_write_u32(&copy_shared->wanted, 0);
-}
-
-static bool has_missing_entries(void)
-{
-	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
-		if (nodedb_watermark(g) < missing_index[g])
-			return true;
-	return false;
 }
 
 /*
