@@ -189,7 +189,7 @@ NdNodeId node__better_leader_for(NodeGroup *g, NdNodeId follower)
 	raft_status(g->raft, status);
 	for (uint32_t i = 0; i < status->n_peers; i++)
 		if (status->peers[i].node == follower)
-			needed = status->peers[i].next;
+			needed = status->peers[i].log_end + 1;
 	for (uint32_t i = 0; needed < first && i < status->n_peers; i++)
 	{
 		const RaftPeerStatus *peer = &status->peers[i];

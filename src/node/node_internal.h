@@ -683,8 +683,8 @@ bool		node__log_lost(Node *n, NdStatus status);	/* does it say that the log cann
 
 /* truncate.c */
 void		node__truncate(NodeGroup *g);
-/* Is this entry still in the log although keep_bytes no longer covers it? */
-bool		node__is_retained(const NodeGroup *g, uint64_t index);
+/* Is the log kept beyond keep_bytes for a member that has reported this as its last entry? */
+bool		node__is_retained_after(const NodeGroup *g, uint64_t stored);
 void		node__need_chunks(NodeGroup *g, uint64_t index, const EntryHeader *h);	/* the TXN at index was certified */
 void		node__need_log(NodeGroup *g, uint64_t index, uint64_t floor);	/* until the tables durably hold index, from floor on */
 GroupPeer  *node__group_peer(NodeGroup *g, NdNodeId node, bool create);

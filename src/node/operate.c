@@ -125,7 +125,7 @@ NdNodeId node_log_held_by(Node *n)
 			uint64_t stored = p != NULL ? p->stored : 0;
 
 			if (node != n->config.self && cut > stored && cut - stored > most &&
-				(!node__ships(g) || node__is_retained(g, stored + 1)))
+				(!node__ships(g) || node__is_retained_after(g, stored)))
 			{
 				most = cut - stored;
 				holder = node;

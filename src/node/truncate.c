@@ -249,8 +249,12 @@ static uint64_t max64(uint64_t a, uint64_t b)
 	return a > b ? a : b;
 }
 
-bool node__is_retained(const NodeGroup *g, uint64_t index)
+bool node__is_retained_after(const NodeGroup *g, uint64_t stored)
 {
+	uint64_t	index = stored + 1;
+
+	if (stored == node__index_on_placed_groups(g))
+		index = max64(index, store_first_index(g->node->store, g->id));
 	return g->keep_bytes < UINT64_MAX / 2 && is_beyond(g, index, g->keep_bytes + g->keep_bytes / 4);
 }
 

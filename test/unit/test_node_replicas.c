@@ -899,6 +899,8 @@ static NdNodeId stop_replica_of_a_pair(uint64_t hold_bytes)
 	}
 	run_ticks(5 * KIT_ELECTION);
 	absent = node_in(2, REPLICA_READY);
+	while (store_first_index(kit->nodes[absent].store, 1) < 10)
+		commit_at(absent, 1);
 	kit_stop(kit, absent, true);
 	run_ticks(5 * KIT_ELECTION);
 	return absent;
@@ -913,10 +915,7 @@ static NdStatus recover_from(NdNodeId absent)
 
 	for (int i = 0; i < 400; i++)
 		commit_at(caller, 1);
-	if (store_first_index(kit->nodes[caller].store, 1) < 100)
-		assert_int_equal(node_log_held_by(node_of(caller)), absent);
-	else
-		assert_int_equal(node_log_held_by(node_of(caller)), 0);
+	assert_int_equal(node_log_held_by(node_of(caller)), absent);
 	kit_stop(kit, node_in(2, REPLICA_READY), true);
 	start_node(absent);
 	run_ticks(10 * KIT_ELECTION);

@@ -328,6 +328,7 @@ typedef struct RaftPeerStatus
 	uint64_t	next;
 	bool		active;			/* heard from within the last check-quorum interval */
 	bool		snapshotting;
+	uint64_t	log_end;		/* where its log ends, as far as the leader knows; unlike `next`, also below the leader's log */
 } RaftPeerStatus;
 
 typedef struct RaftStatus

@@ -68,6 +68,7 @@ typedef struct RaftPeer
 	RaftPeerState state;
 	uint64_t	match;			/* acknowledged in this term: durable there */
 	uint64_t	next;			/* next entry to send; > match */
+	uint64_t	hint;			/* its last rejection: no later entry of its log matches ours */
 	uint64_t	told_commit;	/* the commit that our last APPEND lets it take */
 	uint64_t	wanted_commit;	/* frugal: it waits for the commit of this entry */
 	uint64_t	offered;		/* offer.c: the highest index that it was offered */

@@ -21,6 +21,7 @@ void raft__peer_start(Raft *r, RaftPeer *p)
 	p->state = PEER_PROBE;
 	p->match = 0;
 	p->next = r->log.last + 1;
+	p->hint = 0;
 	p->told_commit = 0;
 	p->wanted_commit = 0;
 	p->offered = 0;
@@ -503,6 +504,7 @@ static void rejected(Raft *r, RaftPeer *p, const RaftMessage *m)
 
 	if (p->state == PEER_SNAPSHOT || m->index <= p->match || (p->state == PEER_PROBE && m->index != p->next - 1))
 		return;					/* the answer to an older question */
+	p->hint = m->hint_index;
 	next = raft__find_by_term(&r->log, raft__min(m->hint_index, m->index - 1), m->hint_term) + 1;
 	enter(p, PEER_PROBE);
 	p->next = raft__max(next, p->match + 1);

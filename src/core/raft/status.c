@@ -25,7 +25,7 @@ void raft_status(const Raft *r, RaftStatus *out)
 	{
 		const RaftPeer *p = &r->peers[i];
 
-		out->peers[i] = (RaftPeerStatus) {p->node, p->match, p->next, p->active, p->state == PEER_SNAPSHOT};
+		out->peers[i] = (RaftPeerStatus) {p->node, p->match, p->next, p->active, p->state == PEER_SNAPSHOT, raft__max(p->match, p->hint)};
 	}
 }
 
