@@ -1,6 +1,6 @@
 // The pg-boss workload. pg_boss.py describes it.
 "use strict";
-const PgBoss = require("pg-boss");
+const { PgBoss } = require("pg-boss");
 const queue = require("./job_queue");
 
 const INSTANCES = 3;
@@ -25,7 +25,9 @@ async function main() {
   }
 
   await queue.sendJobs((number) => instances[number % INSTANCES].send("work", { number }));
-  await queue.waitUntilDrained(() => instances[0].getQueueSize("work", { before: "completed" }));
+  await queue.waitUntilDrained(async () => (await instances[0].getDb().executeSql(
+    "SELECT count(*)::int FROM pgboss.job WHERE name = 'work' AND state < 'completed'",
+  )).rows[0].count);
   await Promise.all(instances.map((boss) => boss.stop()));
   queue.writeReport();
 }

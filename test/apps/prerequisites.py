@@ -102,7 +102,7 @@ def conda_program(name, version):
 
 def node_modules():
     """Install the versions in package-lock.json, and return the node_modules directory."""
-    require("Node.js", "node", "--version")
+    require("Node.js 26", "node", "--version")
     with open(os.path.join(HERE, "package-lock.json"), "rb") as file:
         target = os.path.join(CACHE, "npm-" + hashlib.sha256(file.read()).hexdigest()[:12])
     if not os.path.exists(target):
@@ -111,6 +111,7 @@ def node_modules():
             for name in ("package.json", "package-lock.json"):
                 shutil.copy(os.path.join(HERE, name), scratch + "/result")
             require("a package in package-lock.json", "npm", "ci", "--ignore-scripts",
+                    "--engine-strict",
                     "--no-fund", "--no-audit", "--no-update-notifier",
                     "--cache", scratch + "/cache", cwd=scratch + "/result")
     return os.path.join(target, "node_modules")
