@@ -36,7 +36,7 @@ PG_MAJOR   := $(or $(call major_of,$(PG_CONFIG)),$(PG),15)
 PG_HEADER  := $(wildcard $(shell $(PG_CONFIG) --includedir-server 2>/dev/null)/postgres.h)
 PGXS       := $(if $(PG_HEADER),$(shell $(PG_CONFIG) --pgxs))
 # PGXS replaces CC with the compiler that built the server, which may not be installed.
-CHOSEN_CC  := $(if $(filter default undefined,$(origin CC)),gcc,$(CC))
+CHOSEN_CC  := $(if $(filter default undefined,$(origin CC)),$(if $(shell command -v gcc-16),gcc-16,gcc),$(CC))
 JOBS       ?= $(shell nproc)
 SUDO       := $(if $(filter 0,$(shell id -u)),,sudo)
 B          := build
@@ -68,7 +68,7 @@ installcheck: | $(P)/installcheck
 $(P)/installcheck:
 	@mkdir -p $@
 endif
-CC := $(CHOSEN_CC)
+export CC := $(CHOSEN_CC)
 
 # ---- sources ----
 
@@ -86,15 +86,16 @@ PB_H       := $(addsuffix .h,$(PB))
 
 # ---- flags ----
 
-STD        := -std=c11 -D_GNU_SOURCE -pthread -fPIC -g -Wall -Wextra -Wno-format-truncation $(WERROR) -Isrc -I$(B)/gen -MMD -MP
+STD        := -std=c23 -D_GNU_SOURCE -pthread -fPIC -g -Wall -Wextra -Wno-format-truncation $(WERROR) -Isrc -I$(B)/gen -MMD -MP
+# Without this flag, GCC leaves padding and the rest of a union undefined after `= {0}`.
+ZERO_INIT  := -fzero-init-padding-bits=all
 FLAGS_obj  := $(or $(SO_SAN),-O2)
-CC_obj     := $(CC)
+CC_obj     := $(CC) $(ZERO_INIT)
 CORE_LIBS  := -lprotobuf-c -lxxhash -pthread
 NET_LIBS   := -lssl -lcrypto -ldl
 GRPC_LIBS  := -lgrpc -lgpr
 # PostgreSQL's own headers do not pass -Wextra without these three.
-# A server built with gcc 14 adds a warning flag that gcc 12 does not know.
-PG_FLAGS   := $(CPPFLAGS) $(filter-out -Wmissing-variable-declarations,$(CFLAGS)) -std=gnu11 -fPIC -Wextra -Wno-unused-parameter -Wno-sign-compare -Wno-missing-field-initializers \
+PG_FLAGS   := $(CPPFLAGS) $(CFLAGS) -std=gnu23 $(ZERO_INIT) -fPIC -Wextra -Wno-unused-parameter -Wno-sign-compare -Wno-missing-field-initializers \
 	-Wno-declaration-after-statement -Wno-shadow=compatible-local $(WERROR) -Isrc -Isrc/pg -I$(B)/gen -MMD -MP $(if $(SANITIZE),-g $(SO_SAN))
 SO_FLAGS   := $(SO_SAN) -shared -Wl,-Bsymbolic -Wl,--exclude-libs,libnodedb.a -Wl,--as-needed -Wl,-z,relro -Wl,-z,now
 
@@ -121,6 +122,12 @@ $(B)/$(1)/libnodedb.a: $(call objects,$(1),$(CORE_SRC) $(PB_C))
 	$$(say)ar qcs $$@ $$^
 endef
 $(eval $(call flavour,obj))
+
+.PHONY: need-gcc
+$(PB_H): | need-gcc
+need-gcc:
+	@[ "$$(echo __GNUC__ | $(CC) -E -P -)" -ge 16 ] 2>/dev/null || \
+		{ echo "nodedb needs GCC 16 or later. Run 'make deps', or set CC." >&2; exit 1; }
 
 $(B)/gen/%.pb-c.c $(B)/gen/%.pb-c.h: src/core/wire/%.proto
 	@mkdir -p $(B)/gen
@@ -164,7 +171,7 @@ CLI_MANUAL  := src/tools/cli/nodedb.1
 
 $(P)/cli/%.o: src/tools/cli/%.c nodedb.control
 	@mkdir -p $(@D)
-	$(say)$(CC) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
+	$(say)$(CC_obj) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
 
 $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq $(CORE_LIBS)
@@ -180,7 +187,7 @@ help: help-build help-tests
 .PHONY: help-build
 help-build:
 	@echo "make deps              install the missing packages for building and for the demo (apt-get)"
-	@echo "make                   build nodedb for PostgreSQL $(PG_MAJOR); CC=... selects the compiler"
+	@echo "make                   build nodedb for PostgreSQL $(PG_MAJOR); CC=... selects a GCC 16 or later"
 	@echo "make install           install it; make uninstall removes it"
 	@echo "                       PG=18 or PG_CONFIG=... selects another PostgreSQL, for any target"
 	@echo "make installcheck      run the SQL tests on a running server with nodedb (PGHOST, PGPORT)"

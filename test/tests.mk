@@ -59,16 +59,16 @@ help-tests: help-build
 	@echo "make bench-sick        what clients notice of a sick node or a broken link; needs root"
 	@echo "make bench-core        the core, without a server"
 
-CLANG_FUZZ ?= clang-14
+CLANG_FUZZ ?= clang-22
 FLAGS_san  := -O1 -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=undefined
 FLAGS_mut  := -O2 -DND_MUTANTS
 FLAGS_exp  := -O2 -DND_MUTANTS -DRAFT_MEMBERS_MAX=4 -DRAFT_CONTEXT_MAX=1
 FLAGS_cov  := -O0 --coverage -fprofile-update=atomic
 FLAGS_fuzz := -O1 -Wno-unknown-warning-option -fno-omit-frame-pointer -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=undefined
-CC_san     := gcc
-CC_mut     := gcc
-CC_exp     := gcc
-CC_cov     := gcc
+CC_san     := $(CC_obj)
+CC_mut     := $(CC_obj)
+CC_exp     := $(CC_obj)
+CC_cov     := $(CC_obj)
 CC_fuzz    := $(CLANG_FUZZ)
 
 define test_library
@@ -98,39 +98,39 @@ BENCH_BIN     := $(patsubst test/bench/%.c,$(B)/obj/%,$(wildcard test/bench/benc
 .SECONDEXPANSION:
 $(B)/san/test/unit/test_%: $(B)/san/test/unit/test_%.o $$(call objects,san,$$(wildcard test/unit/$$(firstword $$(subst _, ,$$*))_kit.c)) \
 	$(B)/san/libtest.a $(B)/san/libnodedb.a
-	$(say)gcc $(FLAGS_san) -o $@ $^ -lcmocka $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) -o $@ $^ -lcmocka $(CORE_LIBS)
 
 # the same with planted bugs, for the mutation gate: MUTANT=NAME build/mut/test/unit/test_x
 $(B)/mut/test/unit/test_%: $(B)/mut/test/unit/test_%.o $$(call objects,mut,$$(wildcard test/unit/$$(firstword $$(subst _, ,$$*))_kit.c)) \
 	$(B)/mut/test/unit/mutant_env.o $(B)/mut/libtest.a $(B)/mut/libnodedb.a
-	$(say)gcc -o $@ $^ -lcmocka $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ -lcmocka $(CORE_LIBS)
 
 $(B)/mut/test/trace/trace: $(call objects,mut,$(wildcard test/trace/*.c)) $(B)/mut/test/unit/mutant_env.o $(B)/mut/libtest.a $(B)/mut/libnodedb.a
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ $(CORE_LIBS)
 
 $(B)/san/test/transport/test_%: $(B)/san/test/transport/test_%.o $(call objects,san,$(NET_SRC)) $(B)/san/libtest.a $(B)/san/libnodedb.a \
 	| $(B)/san/test/transport/nodedb_grpc.so
-	$(say)gcc $(FLAGS_san) -o $@ $^ -lcmocka $(NET_LIBS) $(GRPC_LIBS) $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) -o $@ $^ -lcmocka $(NET_LIBS) $(GRPC_LIBS) $(CORE_LIBS)
 
 $(B)/san/test/transport/nodedb_grpc.so: $(call objects,san,$(GRPC_SRC)) $(B)/san/libnodedb.a
 	@mkdir -p $(@D)
-	$(say)gcc $(FLAGS_san) $(SO_FLAGS) -o $@ $^ $(GRPC_LIBS) $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) $(SO_FLAGS) -o $@ $^ $(GRPC_LIBS) $(CORE_LIBS)
 
 $(B)/san/test/trace/trace: $(call objects,san,$(wildcard test/trace/*.c)) $(B)/san/libtest.a $(B)/san/libnodedb.a
-	$(say)gcc $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
 
 $(B)/obj/sim: $(call objects,obj,$(SIM_SRC)) $(B)/obj/libtest.a $(B)/obj/libnodedb.a
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ $(CORE_LIBS)
 
 # under the sanitizers: build/san/sim --seeds A..B, after changes of the simulator itself
 $(B)/san/sim: $(call objects,san,$(SIM_SRC)) $(B)/san/libtest.a $(B)/san/libnodedb.a
-	$(say)gcc $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
 
 $(B)/mut/sim: $(call objects,mut,$(SIM_SRC)) $(B)/mut/libtest.a $(B)/mut/libnodedb.a
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ $(CORE_LIBS)
 
 $(B)/exp/explore: $(call objects,exp,$(EXPLORE_SRC) $(wildcard src/core/raft/*.c src/core/base/*.c))
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ $(CORE_LIBS)
 
 # Sources that a fuzz target needs in addition to libnodedb.a
 FUZZ_SRC_cli_text := src/tools/cli/text.c
@@ -142,7 +142,7 @@ $(B)/fuzz/fuzz_%: $(B)/fuzz/test/fuzz/fuzz_%.o $$(call objects,fuzz,$$(FUZZ_SRC_
 # the same target without libFuzzer: runs the files that it is given
 $(B)/san/test/fuzz/fuzz_%: $(B)/san/test/fuzz/fuzz_%.o $(B)/san/test/fuzz/replay.o $$(call objects,san,$$(FUZZ_SRC_$$*)) $(B)/san/libtest.a \
 	$(B)/san/libnodedb.a
-	$(say)gcc $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_san) -o $@ $^ $(CORE_LIBS)
 
 $(B)/fuzz/seeds: $(B)/fuzz/test/fuzz/seeds.o $(B)/fuzz/libtest.a $(B)/fuzz/libnodedb.a
 	$(say)$(CC_fuzz) $(FLAGS_fuzz) -fsanitize=address,undefined -o $@ $^ $(CORE_LIBS)
@@ -151,20 +151,20 @@ $(B)/fuzz/seeds: $(B)/fuzz/test/fuzz/seeds.o $(B)/fuzz/libtest.a $(B)/fuzz/libno
 COV_BIN := $(patsubst %.c,$(B)/cov/%,$(wildcard test/unit/test_*.c test/fuzz/fuzz_*.c) test/trace/trace.c) $(B)/cov/sim
 $(B)/cov/test/unit/test_%: $(B)/cov/test/unit/test_%.o $$(call objects,cov,$$(wildcard test/unit/$$(firstword $$(subst _, ,$$*))_kit.c)) \
 	$(B)/cov/libtest.a $(B)/cov/libnodedb.a
-	$(say)gcc $(FLAGS_cov) -o $@ $^ -lcmocka $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_cov) -o $@ $^ -lcmocka $(CORE_LIBS)
 
 $(B)/cov/test/fuzz/fuzz_%: $(B)/cov/test/fuzz/fuzz_%.o $(B)/cov/test/fuzz/replay.o $$(call objects,cov,$$(FUZZ_SRC_$$*)) $(B)/cov/libtest.a \
 	$(B)/cov/libnodedb.a
-	$(say)gcc $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
 
 $(B)/cov/test/trace/trace: $(call objects,cov,$(wildcard test/trace/*.c)) $(B)/cov/libtest.a $(B)/cov/libnodedb.a
-	$(say)gcc $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
 
 $(B)/cov/sim: $(call objects,cov,$(SIM_SRC)) $(B)/cov/libtest.a $(B)/cov/libnodedb.a
-	$(say)gcc $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) $(FLAGS_cov) -o $@ $^ $(CORE_LIBS)
 
 $(B)/obj/bench_%: $(B)/obj/test/bench/bench_%.o $(B)/obj/libtest.a $(B)/obj/libnodedb.a
-	$(say)gcc -o $@ $^ $(CORE_LIBS)
+	$(say)$(CC) -o $@ $^ $(CORE_LIBS)
 
 # Errors are ignored here, so that a program that does not build fails only its own test.
 test-build:

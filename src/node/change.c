@@ -37,7 +37,7 @@
 #define WISH_CHANGE 0x43   /* "C"; distinct from the types in operate.c and address.c */
 #define BALANCE_TIMEOUTS 6 /* election timeouts for which one request moves leaders */
 
-_Static_assert(ND_ZONE_MAX == ND_NAME_MAX, "a request carries a zone in its name field");
+static_assert(ND_ZONE_MAX == ND_NAME_MAX, "a request carries a zone in its name field");
 
 static bool find_member(const RaftConfiguration *c, NdNodeId node, WireMember *out)
 {

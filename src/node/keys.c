@@ -40,8 +40,8 @@
 /* Election timeouts in which links move to TLS by themselves, before plaintext ones are closed. */
 #define SWITCH_TIMEOUTS 2
 
-_Static_assert(WIRE_KEY_BYTES == TRANSPORT_FINGERPRINT_BYTES, "a key is a fingerprint");
-_Static_assert(WIRE_TOKEN_HASH_BYTES == TRANSPORT_JOIN_KEY_BYTES, "a join key is a hash");
+static_assert(WIRE_KEY_BYTES == TRANSPORT_FINGERPRINT_BYTES, "a key is a fingerprint");
+static_assert(WIRE_TOKEN_HASH_BYTES == TRANSPORT_JOIN_KEY_BYTES, "a join key is a hash");
 
 bool node_tls_required(const Node *n)
 {

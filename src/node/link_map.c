@@ -5,7 +5,7 @@
 
 #include "node_internal.h"
 
-_Static_assert(RAFT_MEMBERS_MAX < 64, "a MemberSet has a bit for each member");
+static_assert(RAFT_MEMBERS_MAX < 64, "a MemberSet has a bit for each member");
 
 void link_map_report(const Node *n, WireHealth *report)
 {

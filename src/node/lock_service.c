@@ -13,7 +13,7 @@
 #define QUIET_MS 100
 #define UNUSED_MS 10000
 
-_Static_assert(RAFT_MEMBERS_MAX < LOCKS_NODES_MAX, "all members can have a session");
+static_assert(RAFT_MEMBERS_MAX < LOCKS_NODES_MAX, "all members can have a session");
 
 static void put_message(NdBuf *buf, const void *item)
 {

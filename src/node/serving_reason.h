@@ -5,7 +5,6 @@
 #ifndef ND_SERVING_REASON_H
 #define ND_SERVING_REASON_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 /* These values are part of the wire format and of nodedb.metrics. Add new ones at the end. */

@@ -20,8 +20,24 @@
 
 /* ---- 15: features added in 16 ---- */
 #if PG_VERSION_NUM < 160000
+#include "nodes/nodeFuncs.h"
 #include "storage/relfilenode.h"
 #include "utils/relfilenodemap.h"
+
+/* These callbacks are declared with "()", which means "no arguments" in C23. */
+#define PG_CALLBACK(result, function) ((result (*)(void)) (pg_funcptr_t) (function))
+#define expression_tree_walker(node, walker, context) \
+	expression_tree_walker(node, PG_CALLBACK(bool, walker), context)
+#define raw_expression_tree_walker(node, walker, context) \
+	raw_expression_tree_walker(node, PG_CALLBACK(bool, walker), context)
+#define planstate_tree_walker(state, walker, context) \
+	planstate_tree_walker(state, PG_CALLBACK(bool, walker), context)
+#define query_tree_walker(query, walker, context, flags) \
+	query_tree_walker(query, PG_CALLBACK(bool, walker), context, flags)
+#define expression_tree_mutator(node, mutator, context) \
+	expression_tree_mutator(node, PG_CALLBACK(Node *, mutator), context)
+#define query_tree_mutator(query, mutator, context, flags) \
+	query_tree_mutator(query, PG_CALLBACK(Node *, mutator), context, flags)
 
 #define RelFileLocator RelFileNode
 #define RelFileLocatorEquals RelFileNodeEquals

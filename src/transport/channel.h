@@ -35,7 +35,7 @@ typedef struct ChannelSecret
 	uint8_t key[CHANNEL_KEY_BYTES];
 } ChannelSecret;
 
-_Static_assert(sizeof(ChannelSecret) == 48, "this is a wire format");
+static_assert(sizeof(ChannelSecret) == 48, "this is a wire format");
 
 typedef struct ChannelRoute
 {

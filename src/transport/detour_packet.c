@@ -9,7 +9,7 @@
 #define TAG_BYTES 2
 #define PREFIX_BYTES (TAG_BYTES + 1)
 
-_Static_assert(PREFIX_BYTES + 7 * 5 + 3 * 10 <= DETOUR_HEADER_BYTES_MAX, "seven u32 and three u64");
+static_assert(PREFIX_BYTES + 7 * 5 + 3 * 10 <= DETOUR_HEADER_BYTES_MAX, "seven u32 and three u64");
 
 static uint8_t *put_varint(uint8_t *at, uint64_t value)
 {

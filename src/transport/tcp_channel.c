@@ -21,8 +21,8 @@
 #define KEY_EXCHANGE "P-256" /* some builds prefer P-384, which takes ten times as long */
 #define SOCKET_TYPE (SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC)
 
-_Static_assert(CHANNEL_KEY_BYTES == TRANSPORT_JOIN_KEY_BYTES, "both use one kind of TLS context");
-_Static_assert(CHANNEL_BATCH_BYTES == SSL3_RT_MAX_PLAIN_LENGTH, "a batch is one record");
+static_assert(CHANNEL_KEY_BYTES == TRANSPORT_JOIN_KEY_BYTES, "both use one kind of TLS context");
+static_assert(CHANNEL_BATCH_BYTES == SSL3_RT_MAX_PLAIN_LENGTH, "a batch is one record");
 
 struct ChannelSocket
 {
@@ -40,7 +40,7 @@ typedef struct Handover
 {
 	struct msghdr header;
 	struct iovec part;
-	_Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
+	alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof(int))];
 } Handover;
 
 static SSL_CTX *context;		 /* for the life of the process */

@@ -6,7 +6,6 @@
 #ifndef ND_TLS_KEY_ACCESS_H
 #define ND_TLS_KEY_ACCESS_H
 
-#include <stdbool.h>
 #include <stdio.h>
 #include <sys/stat.h>
 #include <unistd.h>

@@ -13,7 +13,6 @@
 #ifndef ND_TLS_RECORDS_H
 #define ND_TLS_RECORDS_H
 
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

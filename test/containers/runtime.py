@@ -17,6 +17,7 @@ import tempfile
 import cluster
 import manual
 from cluster import poll, run
+from fresh_system import lend_micromamba
 
 WORK = os.path.join(os.path.realpath(manual.ROOT), "build", "containers")
 BUILDAH = ["buildah", "--root", WORK + "/images", "--runroot", WORK + "/run",
@@ -33,7 +34,7 @@ def has_image(name):
 
 
 def build_base():
-    """Stand in for Debian's published image, with this machine's way to the packages."""
+    """Stand in for the images of Debian and micromamba, with this machine's way to the packages."""
     container = run(*BUILDAH, "from", "scratch").split()[-1]
     try:
         root = run(*BUILDAH, "mount", container).split()[-1]
@@ -49,6 +50,7 @@ def build_base():
             policy.write("#!/bin/sh\nexit 101\n")
         os.chmod(root + "/usr/sbin/policy-rc.d", 0o755)
         shutil.rmtree(root + "/var/cache/apt/archives")
+        lend_micromamba(root)
         run(*BUILDAH, "commit", container, BASE)
     finally:
         run(*BUILDAH, "rm", container)
@@ -62,7 +64,8 @@ def build_image(command):
         return
     program, verb, *arguments = shlex.split(command)
     assert program == "buildah", command
-    run(*BUILDAH, verb, *ISOLATION, "--pull-never", "--build-arg", "BASE=" + BASE, "--build-arg",
+    run(*BUILDAH, verb, *ISOLATION, "--pull-never", "--build-arg", "BASE=" + BASE,
+        "--build-arg", "MICROMAMBA=" + BASE, "--build-arg",
         "MAKE_OPTIONS=" + os.environ.get("NODEDB_MAKE_OPTIONS", ""), *arguments, cwd=manual.ROOT)
     run(*BUILDAH, "rmi", "--prune")
 

@@ -5,7 +5,7 @@
 
 #include <inttypes.h>
 
-_Static_assert(MODEL_ALL_PROCESSES <= 64, "a set of processes fits into one word");
+static_assert(MODEL_ALL_PROCESSES <= 64, "a set of processes fits into one word");
 
 /* NULL: its node is down. */
 static ModelProcess *process_at(const LockModel *model, uint32_t position)

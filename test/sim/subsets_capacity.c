@@ -17,8 +17,8 @@
 #define STEPS_MAX 100000	/* of one measurement */
 #define BUSIEST_PERCENT 125 /* of the average, where the work should be even */
 
-_Static_assert(CLIENTS_MAX *SUBSETS_NODES_MAX <= SUBSETS_READS_MAX, "each client has a read");
-_Static_assert(4 * TRANSACTIONS * SUBSETS_NODES_MAX <= SUBSETS_TXNS_MAX, "all writes fit");
+static_assert(CLIENTS_MAX * SUBSETS_NODES_MAX <= SUBSETS_READS_MAX, "each client has a read");
+static_assert(4 * TRANSACTIONS * SUBSETS_NODES_MAX <= SUBSETS_TXNS_MAX, "all writes fit");
 
 typedef enum Stage
 {

@@ -757,7 +757,7 @@ static void write_ca_file(const char *source)
 	char command[2 * PATH_BYTES];
 
 	snprintf(command, sizeof command, "cd %s && %s >live.crt", directory, source);
-	assert_int_equal(system(command), 0); /* NOLINT(cert-env33-c) */
+	assert_int_equal(system(command), 0); /* NOLINT(bugprone-command-processor) */
 }
 
 /* A half-written file is ignored, and a revocation also applies to a connection that is kept open. */
@@ -865,7 +865,7 @@ static int make_certificates(void **state)
 			 "ca='openssl ca -config conf -cert ca.crt -keyfile ca.key'; touch index\n"
 			 "$ca -revoke ip.crt; $ca -gencrl -crldays 9 -out list; cat ca.crt list >revoking.crt",
 			 directory);
-	return system(command); /* NOLINT(cert-env33-c) */
+	return system(command); /* NOLINT(bugprone-command-processor) */
 }
 
 static int remove_certificates(void **state)
@@ -874,7 +874,7 @@ static int remove_certificates(void **state)
 
 	(void) state;
 	snprintf(command, sizeof command, "rm -r %s", directory);
-	return system(command); /* NOLINT(cert-env33-c) */
+	return system(command); /* NOLINT(bugprone-command-processor) */
 }
 
 int main(void)

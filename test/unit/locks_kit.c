@@ -19,6 +19,7 @@ void kit_post(KitMessage message)
 	if (kit.queue_count == kit.queue_capacity)
 	{
 		kit.queue_capacity = 2 * kit.queue_capacity + 16;
+		/* NOLINTNEXTLINE(bugprone-suspicious-realloc-usage): a failure aborts */
 		kit.queue = realloc(kit.queue, kit.queue_capacity * sizeof(KitMessage));
 	}
 	if (copy == NULL || kit.queue == NULL)

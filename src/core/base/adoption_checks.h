@@ -10,8 +10,6 @@
 #ifndef NODEDB_ADOPTION_CHECKS_H
 #define NODEDB_ADOPTION_CHECKS_H
 
-#include <stdbool.h>
-
 /*
  * A WITH clause that defines `local (classid, objid)`, the objects that cannot be replicated.
  *

@@ -1,7 +1,7 @@
 /*
  * base.h: what every module of the core shares: ids, status codes, memory, blobs, the bounded byte codec, a seeded generator.
  *
- * Pure C11. Invariants:
+ * Pure C23. Invariants:
  * 1. No I/O, no clock, no randomness that is not seeded by the caller.
  * 2. All memory of core, store, transport and node comes from nd_alloc(), so that a test can make any allocation fail.
  * 3. A decoder never reads past its end and never trusts a length: on bad input NdReader.failed is set and stays set.

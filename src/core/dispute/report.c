@@ -26,7 +26,7 @@
 #define FORMAT_DISCARD 3
 #define PART_BYTES 12
 
-_Static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
+static_assert(DISPUTE_REASON_MAX <= 256, "its length is a byte");
 
 NdStatus dispute_encode(const DisputeReport *s, const DisputePart *parts, NdBuf *out)
 {

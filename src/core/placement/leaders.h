@@ -16,7 +16,7 @@
 
 #define LEADER_NONE RAFT_MEMBERS_MAX
 
-_Static_assert(LEADER_NONE < 64, "a set of nodes fits into 64 bits");
+static_assert(LEADER_NONE < 64, "a set of nodes fits into 64 bits");
 
 typedef struct LeaderPlan
 {

@@ -23,8 +23,8 @@
 #define BASES_PER_MEAN 4 /* the base is this fraction of the groups' mean size */
 #define BASE_WEIGHT 8
 
-_Static_assert(BASE_WEIGHT *(BASES_PER_MEAN + 1) * PLACEMENT_LAST_GROUP <= LOAD_MAX,
-			   "a node's load fits into a score");
+static_assert(BASE_WEIGHT * (BASES_PER_MEAN + 1) * PLACEMENT_LAST_GROUP <= LOAD_MAX,
+			  "a node's load fits into a score");
 
 typedef struct Planner
 {

@@ -18,7 +18,7 @@
 #include "replica_goal.h"
 #include "node/routes.h"
 
-_Static_assert(PLACEMENT_LAST_GROUP == WIRE_DATA_GROUPS_MAX, "every data group can be placed");
+static_assert(PLACEMENT_LAST_GROUP == WIRE_DATA_GROUPS_MAX, "every data group can be placed");
 
 /* A node reports these flags for each group. The values of the low byte are on the wire. */
 #define REPORT_STATE 0x03	  /* ReplicaState */

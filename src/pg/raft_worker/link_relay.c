@@ -120,7 +120,8 @@ static void enqueue_record(dlist_head *queue, const LinkRecord *record, const vo
 	Queued *queued = MemoryContextAlloc(relay_context, offsetof(Queued, payload) + record->len);
 
 	queued->record = *record;
-	if (record->len > 0)
+	Assert(payload != NULL || record->len == 0);
+	if (payload != NULL)
 		memcpy(queued->payload, payload, record->len);
 	dlist_push_tail(queue, &queued->node);
 }

@@ -236,7 +236,10 @@ static char *read_name(const char **text)
 	initStringInfo(&name);
 	for (at++; *at != '\0'; at++)
 	{
-		if (*at == '"' && *++at != '"')
+		bool is_quote = *at == '"';
+
+		at += is_quote;
+		if (is_quote && *at != '"')
 			break;
 		appendStringInfoChar(&name, *at);
 	}

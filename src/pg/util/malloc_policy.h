@@ -5,7 +5,6 @@
 #define NODEDB_MALLOC_POLICY_H
 
 #include <malloc.h>
-#include <stdbool.h>
 
 /*
  * Make malloc keep freed memory while large messages are processed. Getting new pages from the

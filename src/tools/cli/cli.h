@@ -4,8 +4,6 @@
 #ifndef NODEDB_CLI_H
 #define NODEDB_CLI_H
 
-#include <stdbool.h>
-
 /* Scripts depend on these values, which the manual lists. */
 typedef enum ExitStatus
 {

@@ -187,7 +187,7 @@ static void print_help(const Command *command)
 
 /* ---- parsing ---- */
 
-static _Noreturn void exit_with_usage_hint(void)
+[[noreturn]] static void exit_with_usage_hint(void)
 {
 	report_hint("Try \"nodedb --help\" for more information.");
 	exit(EXIT_USAGE);

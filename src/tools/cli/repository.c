@@ -106,6 +106,7 @@ static void report_clusters(const Repository *repository)
 
 bool repository_read(Repository *repository, const char *cluster)
 {
+	/* NOLINTNEXTLINE(bugprone-command-processor): the command is a constant */
 	FILE *info = popen(
 		"pgbackrest --output=json --log-level-console=off --log-level-stderr=warn info", "re");
 	char *json = NULL;

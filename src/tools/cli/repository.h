@@ -4,7 +4,6 @@
 #ifndef NODEDB_CLI_REPOSITORY_H
 #define NODEDB_CLI_REPOSITORY_H
 
-#include <stdbool.h>
 #include <stdint.h>
 
 #define US_PER_SECOND INT64_C(1000000)

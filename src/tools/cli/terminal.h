@@ -7,8 +7,6 @@
 #ifndef NODEDB_CLI_TERMINAL_H
 #define NODEDB_CLI_TERMINAL_H
 
-#include <stdbool.h>
-
 #define PRINTF_LIKE __attribute__((format(printf, 1, 2)))
 
 /* Install the signal handlers. With quiet, report_step() and report_progress() print nothing. */

@@ -34,8 +34,11 @@ int64_t text_time_us(const char *text)
 	{
 		at = strptime(at, ":%S", &time);
 		if (at != NULL && (*at == '.' || *at == ','))
-			for (int64_t unit = 100000; *++at >= '0' && *at <= '9'; unit /= 10)
+		{
+			at++;
+			for (int64_t unit = 100000; *at >= '0' && *at <= '9'; unit /= 10, at++)
 				us += (*at - '0') * unit;
+		}
 	}
 	if (at != NULL)
 		at = strptime(at, strstr(at, "UTC") != NULL ? " UTC " : " %z ", &zone);

@@ -5,7 +5,6 @@
 #ifndef NODEDB_CLI_TEXT_H
 #define NODEDB_CLI_TEXT_H
 
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 

@@ -4,7 +4,6 @@
 #ifndef NODEDB_HTTP_SERVER_H
 #define NODEDB_HTTP_SERVER_H
 
-#include <stdbool.h>
 #include <stddef.h>
 
 #include "node/host_port.h"
