@@ -21,8 +21,6 @@ NodedbBulk *nodedb_bulks = NULL;
 static NodedbSlot *my_slot = NULL;
 static const ShmemModule *modules = NULL;
 
-extern int	nodedb_max_groups;
-
 static Size
 shared_size(void)
 {

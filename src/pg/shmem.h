@@ -343,6 +343,7 @@ extern NodedbSlot *nodedb_slots;
 extern NodedbTicket *nodedb_tickets;
 extern NodedbPart *nodedb_parts;
 extern NodedbGroup *nodedb_groups;
+extern int	nodedb_max_groups;	/* the setting, which sizes nodedb_groups */
 extern NodedbBulk *nodedb_bulks;	/* nodedb_bulk_appliers of them */
 
 /* What a module keeps in shared memory. */

@@ -84,8 +84,6 @@ typedef struct Rounds
 
 static Rounds *rounds = NULL;
 
-extern int nodedb_max_groups;
-
 Size read_index_shmem_size(void)
 {
 	return offsetof(Rounds, groups) + mul_size(nodedb_max_groups, sizeof(rounds->groups[0]));
