@@ -107,6 +107,7 @@ static void begin_transaction(LockModel *model, ModelProcess *process, uint32_t 
 	{
 		model->transaction_capacity = 2 * serial;
 		model->transactions =
+			/* NOLINTNEXTLINE(bugprone-suspicious-realloc-usage): a failure aborts */
 			realloc(model->transactions, model->transaction_capacity * sizeof(ModelTransaction));
 		if (model->transactions == NULL)
 			abort();
