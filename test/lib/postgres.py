@@ -5,10 +5,13 @@ installation.
 """
 import os
 import re
+import shlex
 import subprocess
 
 DEFAULT = 15
 PLACES = ("/usr/lib/postgresql/%s/bin", "/opt/postgresql/%s/bin")   # of packages; of test/deps
+# For code that includes nodedb's headers. The Makefile exports CC, which may have arguments.
+CC = shlex.split(os.environ.get("CC", "gcc"))
 
 
 def _bin():

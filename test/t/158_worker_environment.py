@@ -43,7 +43,7 @@ def build_probe(c):
     library = os.path.join(c.servers[1].dir, "probe.so")
     source = os.path.join(HERE, "..", "..", "src")
     headers = subprocess.check_output([postgres.PG_CONFIG, "--includedir-server"], text=True)
-    subprocess.run([os.environ.get("CC", "gcc"), "-shared", "-fPIC", "-D_GNU_SOURCE", "-I" + source,
+    subprocess.run([*postgres.CC, "-shared", "-fPIC", "-D_GNU_SOURCE", "-I" + source,
                     "-I%s/pg" % source, "-I" + headers.strip(), "-o", library,
                     os.path.join(HERE, "worker_probe.c")], check=True)
     return library
