@@ -238,6 +238,7 @@ static char *read_name(const char **text)
 	{
 		bool is_quote = *at == '"';
 
+		/* A doubled quote stands for one, and any other quote ends the name. */
 		at += is_quote;
 		if (is_quote && *at != '"')
 			break;
