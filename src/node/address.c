@@ -40,6 +40,7 @@
 
 #include <string.h>
 
+#include "introduction.h"
 #include "node_internal.h"
 
 #define QUESTION "words of members 1\n"
@@ -229,6 +230,10 @@ bool node_take_answer(Node *n, uint64_t request_id, bool ok, const uint8_t *data
 		return false;
 	if (ok && n->failed == ND_OK)
 		(void) take_words(n, data, len);
+	for (uint32_t i = 0; !ok && len > 0 && i < n->n_peers; i++)
+		if (n->peers[i].query_id == request_id)
+			n->peers[i].refuses_self = memmem(data, len, TRANSPORT_UNKNOWN_MEMBER,
+											  strlen(TRANSPORT_UNKNOWN_MEMBER)) != NULL;
 	return true;
 }
 
@@ -245,11 +250,19 @@ const char *node__address_to_try(const Node *n, const WireMember *m, const NodeP
 	return n->addresses.by_word ? w->address : m->address;
 }
 
-static void query_address(Node *n, const char *address, const NdBuf *question)
+static uint64_t new_request_id(Node *n)
 {
-	(void) n->transport->ops->request(n->transport, address,
-									  REQUEST_IDS | ++n->addresses.last_request, question->data,
-									  question->len, ANSWER_MS);
+	return REQUEST_IDS | ++n->addresses.last_request;
+}
+
+/* Returns the ID of the request. */
+static uint64_t query_address(Node *n, const char *address, const NdBuf *question)
+{
+	uint64_t id = new_request_id(n);
+
+	(void) n->transport->ops->request(n->transport, address, id, question->data, question->len,
+									  ANSWER_MS);
+	return id;
 }
 
 /*
@@ -267,9 +280,9 @@ static void query_absent_members(Node *n, bool all_here)
 		for (uint32_t i = 0; i < n->n_peers; i++)
 			if (n->peers[i].wanted && !has_link(n, &n->peers[i]) &&
 				n->peers[i].node < n->config.self)
-				query_address(n, n->peers[i].address, &question);
+				n->peers[i].query_id = query_address(n, n->peers[i].address, &question);
 		for (uint32_t i = 0; !all_here && i < a->n_places; i++)
-			query_address(n, a->places[i], &question);
+			(void) query_address(n, a->places[i], &question);
 	}
 	nd_buf_free(&question);
 }
@@ -303,6 +316,7 @@ static void search_absent_members(Node *n)
 	}
 	if (away == 0 || n->tick < a->ask_tick)
 		return;
+	node__introduce(n, new_request_id(n), ANSWER_MS);
 	query_absent_members(n, away == 0);
 	a->pause_ms = 2 * a->pause_ms < PAUSE_MAX_MS ? 2 * a->pause_ms : PAUSE_MAX_MS;
 	a->ask_tick = tick_after_ms(n, a->pause_ms);

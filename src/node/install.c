@@ -120,9 +120,11 @@ static bool fits_tables(NodeGroup *g, const WireSnapshotOffer *o)
 		return true;
 	if (o->applied > g->applied_durable && node__rows_miss_snapshot(g, o))
 		return false;
-	if (o->applied > g->applied_durable)
-		node__disputes_lacks(g);
-	if (o->applied > g->applied_durable && callbacks->copy_wanted != NULL)
+	if (o->applied <= g->applied_durable)
+		return false;
+	g->gap_index = store_last_index(g->node->store, g->id) + 1;
+	node__disputes_lacks(g);
+	if (callbacks->copy_wanted != NULL)
 		callbacks->copy_wanted(callbacks->ctx, g->id);
 	return false;
 }

@@ -12,6 +12,7 @@
 #include <string.h>
 
 #include "node_internal.h"
+#include "introduction.h"
 #include "operate.h"
 #include "donors.h"
 #include "zones.h"
@@ -510,6 +511,8 @@ NdStatus node_answer_joiner(Node *n, const uint8_t *request, size_t len, NdBuf *
 
 	if (n->failed != ND_OK)
 		return n->failed;
+	if (node__take_introduction(n, request, len))
+		return ND_OK;
 	a = nd_zalloc(sizeof(*a));
 	if (a == NULL)
 		return ND_BUSY;

@@ -88,31 +88,38 @@ static void obey_record(NodeKeys *k, const WireMeta *m)
 	node_join_key(m->token_hash, k->trust.join_key);
 }
 
-/* Invariant 2. Group 0's log is never truncated. */
-static void read_newest_record(Node *n)
+/* Group 0's log is never truncated. */
+bool node__read_record_before(const Node *n, uint64_t end, uint64_t *index, WireMeta *record)
 {
-	NodeKeys *k = &n->keys;
 	uint64_t first = store_first_index(n->store, ND_GROUP_META);
 
-	for (uint64_t i = store_last_index(n->store, ND_GROUP_META);
-		 i > 0 && i >= first && k->record_index == 0; i--)
+	*index = 0;
+	for (uint64_t i = end - 1; i > 0 && i >= first && *index == 0; i--)
 	{
 		RaftEntry e;
 		uint32_t got = 0;
-		WireMeta meta;
 
 		if (store_entries(n->store, ND_GROUP_META, i, i + 1, UINT32_MAX, &e, 1, &got) != ND_OK ||
 			got == 0)
-			return;
+			return false;
 		if (e.kind == RAFT_ENTRY_DATA && e.payload != NULL &&
-			wire_decode_meta(e.payload->data, e.payload->len, &meta) == ND_OK)
-		{
-			obey_record(k, &meta);
-			k->record_index = i;
-		}
+			wire_decode_meta(e.payload->data, e.payload->len, record) == ND_OK)
+			*index = i;
 		nd_blob_unref(e.payload);
 	}
-	k->log_is_read = true;
+	return true;
+}
+
+/* Invariant 2. */
+static void read_newest_record(Node *n)
+{
+	NodeKeys *k = &n->keys;
+	WireMeta record;
+
+	k->log_is_read = node__read_record_before(n, store_last_index(n->store, ND_GROUP_META) + 1,
+											  &k->record_index, &record);
+	if (k->record_index > 0)
+		obey_record(k, &record);
 }
 
 static bool all_have_keys(const RaftConfiguration *c)
@@ -279,6 +286,8 @@ void node__key_ticks(Node *n)
 	NodeKeys *k = &n->keys;
 	NodeGroup *g = n->groups[0];
 
+	if (g->leader != 0)
+		k->leader_tick = n->tick;
 	check_hint(n);
 	if (k->is_provisional)
 		node__update_trust(n);

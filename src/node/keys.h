@@ -33,7 +33,16 @@ typedef struct NodeKeys
 	uint64_t complete_tick; /* since when all members have had a key, or 0 */
 	bool is_provisional;	/* `trust` was computed before group 0 was delivered */
 	NdNodeId confirmed_by;	/* this leader of group 0 has no newer configuration, or 0 */
+	uint64_t leader_tick;	/* when group 0 last had a leader */
+	uint8_t tried_key[TRANSPORT_JOIN_KEY_BYTES]; /* the join key of the last introduction */
+	uint64_t tried_index; /* older join keys are in group 0's log below this; 0: start again */
 } NodeKeys;
+
+/*
+ * Find the newest cluster record in group 0's log below index `end`. *index is 0 if there is none.
+ * Returns false if the log cannot be read.
+ */
+bool node__read_record_before(const Node *n, uint64_t end, uint64_t *index, WireMeta *record);
 
 /* Tell the transport whom to trust. Call this before the transport learns of a new peer. */
 void node__update_trust(Node *n);

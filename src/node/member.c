@@ -123,7 +123,8 @@ static bool is_leaving(const RaftMember *m)
 
 /*
  * Group 0 takes a node that has no tables yet. A group that has no members here has not reached this
- * node: that tells something of this node alone.
+ * node: that tells something of this node alone. So does the outdated configuration in a log that
+ * waits for a node copy, which may lack every member that could send one.
  */
 static bool votes_everywhere(const Node *n, NdNodeId node)
 {
@@ -131,8 +132,9 @@ static bool votes_everywhere(const Node *n, NdNodeId node)
 	{
 		const RaftConfiguration *c = raft_configuration(n->groups[i]->raft);
 		const RaftMember *m = raft_configuration_find(c, node);
+		bool		is_current = c->n > 0 && n->groups[i]->gap_index <= store_last_index(n->store, n->groups[i]->id);
 
-		if (node__is_counted(n->groups[i]) && (m == NULL || m->role != RAFT_VOTER) && (c->n > 0 || node == n->config.self))
+		if (node__is_counted(n->groups[i]) && (m == NULL || m->role != RAFT_VOTER) && (is_current || node == n->config.self))
 			return false;
 	}
 	return true;

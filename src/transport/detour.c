@@ -336,6 +336,17 @@ static NdStatus detour_request(Transport *t, const char *address, uint64_t id, c
 	return links_of(t)->ops->request(links_of(t), address, id, data, len, timeout_ms);
 }
 
+static NdStatus detour_request_as_joiner(Transport *t, const uint8_t *join_key, const char *address,
+										 uint64_t id, const uint8_t *data, size_t len,
+										 uint32_t timeout_ms)
+{
+	Transport *links = links_of(t);
+
+	if (links->ops->request_as_joiner == NULL)
+		return ND_INVALID;
+	return links->ops->request_as_joiner(links, join_key, address, id, data, len, timeout_ms);
+}
+
 static NdStatus detour_answer(Transport *t, uint64_t id, const uint8_t *data, size_t len)
 {
 	return links_of(t)->ops->answer(links_of(t), id, data, len);
@@ -425,6 +436,7 @@ static const TransportOps detour_ops = {
 	.traffic = detour_traffic,
 	.via = detour_via,
 	.certificates = detour_certificates,
+	.request_as_joiner = detour_request_as_joiner,
 };
 
 NdStatus detour_create(const DetourConfig *detour_config, const TransportConfig *config,

@@ -318,13 +318,20 @@ static NdStatus tcp_send(Transport *t, NdNodeId id, const uint8_t *data, size_t 
 	return tcp__conn_send(tcp, peer->active, data, len) ? ND_OK : ND_NOMEM;
 }
 
-static NdStatus tcp_request(Transport *t, const char *address, uint64_t id, const uint8_t *data,
-							size_t len, uint32_t timeout_ms)
+static NdStatus tcp_request_as_joiner(Transport *t, const uint8_t *join_key, const char *address,
+									  uint64_t id, const uint8_t *data, size_t len,
+									  uint32_t timeout_ms)
 {
 	Tcp *tcp = (Tcp *) t;
 
 	tcp->now = tcp__now_us() / 1000;
-	return tcp__request_ask(tcp, address, id, data, len, timeout_ms);
+	return tcp__request_ask(tcp, join_key, address, id, data, len, timeout_ms);
+}
+
+static NdStatus tcp_request(Transport *t, const char *address, uint64_t id, const uint8_t *data,
+							size_t len, uint32_t timeout_ms)
+{
+	return tcp_request_as_joiner(t, NULL, address, id, data, len, timeout_ms);
 }
 
 static NdStatus tcp_answer(Transport *t, uint64_t id, const uint8_t *data, size_t len)
@@ -467,6 +474,7 @@ static const TransportOps tcp_ops = {
 	.link = tcp_link,
 	.traffic = tcp_traffic,
 	.certificates = tcp__tls_certificates,
+	.request_as_joiner = tcp_request_as_joiner,
 };
 
 /* Replace *text with a copy, unless it is NULL. Returns false if memory runs out. */

@@ -239,7 +239,8 @@ static Preamble own_preamble(const Tcp *tcp, const Conn *c)
 		preamble.flags |= PREAMBLE_REQUEST;
 	if (tcp->config.grpc)
 		preamble.flags |= PREAMBLE_GRPC;
-	if (c->dialled ? tcp__is_joining(tcp) : tcp->trust.has_join_key)
+	if (c->dialled ? tcp__is_joining(tcp) || tcp__request_join_key(c) != NULL
+				   : tcp->trust.has_join_key)
 		preamble.flags |= PREAMBLE_JOIN_KEY;
 	return preamble;
 }

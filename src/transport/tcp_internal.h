@@ -57,7 +57,7 @@
 #define LOOKUP_MS 20 /* how often to poll a name lookup */
 #define NOT_A_NODE_PORT                                                                            \
 	"the server closed the connection or uses another protocol; this is not a node port"
-#define UNKNOWN_MEMBER "is not known as a member"
+#define UNKNOWN_MEMBER TRANSPORT_UNKNOWN_MEMBER
 
 /* The first byte of a greeting. */
 #define GREETING_HELLO 'H'
@@ -217,8 +217,11 @@ TransportProtection tcp__protection(const Tcp *tcp, const Peer *peer);
 
 /* ---- one-shot requests (tcp_request.c) ---- */
 
-NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint8_t *data,
-						  size_t len, uint32_t timeout_ms);
+/* join_key is NULL, except for request_as_joiner(). */
+NdStatus tcp__request_ask(Tcp *tcp, const uint8_t *join_key, const char *address, uint64_t id,
+						  const uint8_t *data, size_t len, uint32_t timeout_ms);
+/* Return the join key if the connection's request came from request_as_joiner(), or NULL. */
+const uint8_t *tcp__request_join_key(const Conn *c);
 NdStatus tcp__request_answer(Tcp *tcp, uint64_t id, const uint8_t *data, size_t len);
 /* Does this dialed connection's request need a legacy connection? */
 bool tcp__request_is_legacy(const Conn *c);

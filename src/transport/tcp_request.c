@@ -11,6 +11,8 @@
  * 2. Both sides check the other's credentials again for each request, so an open connection does
  *    not outlive a removal or a revocation.
  * 3. At most REQUESTS_MAX requests are open in each direction.
+ * 4. A request that a member sends as a joining server has a connection of its own, which is never
+ *    a legacy connection.
  */
 #include "tcp_internal.h"
 
@@ -33,6 +35,8 @@ struct Request
 	bool reached_node;
 	bool legacy;
 	bool failed;
+	bool as_joiner;
+	uint8_t join_key[TRANSPORT_JOIN_KEY_BYTES];
 	char why[TEXT_BYTES];
 	char address[ADDRESS_BYTES];
 	size_t len;
@@ -45,6 +49,7 @@ static void free_request(Request *r)
 {
 	tcp__dialer_reset(&r->dialer);
 	explicit_bzero(r->data, r->len); /* a join request contains the token */
+	explicit_bzero(r->join_key, sizeof r->join_key);
 	nd_free(r);
 }
 
@@ -90,6 +95,11 @@ static Request *detach_request(Conn *c)
 bool tcp__request_is_legacy(const Conn *c)
 {
 	return c->request->legacy;
+}
+
+const uint8_t *tcp__request_join_key(const Conn *c)
+{
+	return c->request != NULL && c->request->as_joiner ? c->request->join_key : NULL;
 }
 
 uint32_t tcp__request_bytes_max(const Conn *c)
@@ -138,13 +148,14 @@ static void connect_request(Tcp *tcp, Request *r)
 		fail_request(tcp, r, why);
 }
 
-NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint8_t *data,
-						  size_t len, uint32_t timeout_ms)
+NdStatus tcp__request_ask(Tcp *tcp, const uint8_t *join_key, const char *address, uint64_t id,
+						  const uint8_t *data, size_t len, uint32_t timeout_ms)
 {
 	Request *r;
 	Conn *c;
 
-	if (address == NULL || address[0] == '\0' || timeout_ms == 0)
+	if (address == NULL || address[0] == '\0' || timeout_ms == 0 ||
+		(join_key != NULL && tcp__allows_legacy(tcp)))
 		return ND_INVALID;
 	if (len > REQUEST_BYTES_MAX || strlen(address) >= ADDRESS_BYTES)
 		return ND_TOOBIG;
@@ -157,9 +168,12 @@ NdStatus tcp__request_ask(Tcp *tcp, const char *address, uint64_t id, const uint
 	snprintf(r->address, sizeof r->address, "%s", address);
 	if (len > 0)
 		memcpy(r->data, data, len);
+	r->as_joiner = join_key != NULL;
+	if (r->as_joiner)
+		memcpy(r->join_key, join_key, sizeof r->join_key);
 	tcp->requests = r;
 	tcp->n_requests++;
-	c = find_idle_connection(tcp, address);
+	c = r->as_joiner ? NULL : find_idle_connection(tcp, address);
 	if (c != NULL)
 	{
 		attach_request(c, r);
@@ -328,8 +342,13 @@ void tcp__request_message(Tcp *tcp, Conn *c, const uint8_t *data, size_t len)
 {
 	if (c->dialled && c->state == CONN_REQUEST_OPEN)
 	{
-		become_idle(tcp, c);
-		finish_request(tcp, detach_request(c), true, data, len);
+		Request *r = detach_request(c);
+
+		if (r->as_joiner)
+			tcp__peer_close(tcp, c, "the request was answered");
+		else
+			become_idle(tcp, c);
+		finish_request(tcp, r, true, data, len);
 	}
 	/* A caller that does not read its answers must not make them pile up. */
 	else if (!c->dialled && c->state == CONN_REQUEST_IDLE && tcp__conn_unsent(c) == 0)

@@ -143,6 +143,8 @@ bool tcp__tls_begin(Tcp *tcp, Conn *c)
 		return tls_ask_for_grpc(c->ssl);
 	if (c->ssl == NULL || !c->dialled || tcp->hello.node == 0)
 		return c->ssl != NULL;
+	if (tcp__request_join_key(c) != NULL)
+		return tls_use_join_key(c->ssl, tcp__request_join_key(c));
 	server_name_write(tcp->hello.node, name);
 	return SSL_set_tlsext_host_name(c->ssl, name) == 1;
 }

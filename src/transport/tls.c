@@ -189,15 +189,30 @@ static const TransportTrust *join_key_source(const SSL *ssl)
 	return SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl));
 }
 
+/* Where tls_use_join_key() stores its key. Channels use the application data of a connection. */
+static int own_join_key_index(void)
+{
+	static int index = -1;
+
+	if (index < 0)
+		index = SSL_get_ex_new_index(0, NULL, NULL, NULL, NULL);
+	return index;
+}
+
 static SSL_SESSION *new_join_session(SSL *ssl)
 {
 	static const unsigned char aes_128_gcm_sha256[] = {0x13, 0x01};
 	const TransportTrust *trust = join_key_source(ssl);
 	const SSL_CIPHER *cipher = SSL_CIPHER_find(ssl, aes_128_gcm_sha256);
-	SSL_SESSION *session = trust->has_join_key && cipher != NULL ? SSL_SESSION_new() : NULL;
+	const uint8_t *key =
+		own_join_key_index() < 0 ? NULL : SSL_get_ex_data(ssl, own_join_key_index());
+	SSL_SESSION *session;
 
+	if (key == NULL && trust->has_join_key)
+		key = trust->join_key;
+	session = key != NULL && cipher != NULL ? SSL_SESSION_new() : NULL;
 	if (session != NULL &&
-		SSL_SESSION_set1_master_key(session, trust->join_key, sizeof trust->join_key) == 1 &&
+		SSL_SESSION_set1_master_key(session, key, TRANSPORT_JOIN_KEY_BYTES) == 1 &&
 		SSL_SESSION_set1_id_context(session, session_context, sizeof session_context) == 1 &&
 		SSL_SESSION_set_cipher(session, cipher) == 1 &&
 		SSL_SESSION_set_protocol_version(session, TLS1_3_VERSION) == 1)
@@ -241,6 +256,12 @@ SSL_CTX *tls_context_for_join_key(const TransportTrust *trust)
 	SSL_CTX_set_psk_use_session_callback(context, offer_join_key);
 	SSL_CTX_set_psk_find_session_callback(context, find_join_key);
 	return context;
+}
+
+bool tls_use_join_key(SSL *ssl, const uint8_t *join_key)
+{
+	return own_join_key_index() >= 0 &&
+		   SSL_set_ex_data(ssl, own_join_key_index(), (void *) join_key) == 1;
 }
 
 /* ---- connections ---- */

@@ -36,6 +36,11 @@ SSL_CTX *tls_context_for_node_key(EVP_PKEY *key);
 SSL_CTX *tls_context_for_join_key(const TransportTrust *trust);
 /* Prepare a handshake. Returns NULL if memory runs out. The caller still owns the socket. */
 SSL *tls_begin(SSL_CTX *context, int fd, bool dialled);
+/*
+ * Offer this join key instead of the context's. It must stay valid during the handshake. Returns
+ * false if memory runs out.
+ */
+bool tls_use_join_key(SSL *ssl, const uint8_t *join_key);
 /* Make a dialer's handshake acceptable to a gRPC server. Returns false if memory runs out. */
 bool tls_ask_for_grpc(SSL *ssl);
 TlsResult tls_go_on(SSL *ssl, char *why, size_t why_len);

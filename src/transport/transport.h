@@ -21,6 +21,7 @@
 #define TRANSPORT_MEMBERS_MAX 128
 #define TRANSPORT_PROBLEM_BYTES 320
 #define TRANSPORT_UNANSWERED "the node did not answer in time"	/* the cause of a failed request that reached a node */
+#define TRANSPORT_UNKNOWN_MEMBER "is not known as a member"	/* part of the cause if the other node does not know this node's key */
 
 typedef struct TransportMember
 {
@@ -147,6 +148,9 @@ typedef struct TransportOps
 	bool		(*traffic)(Transport *t, NdNodeId peer, TransportTraffic *out);	/* false: no link, or no figures */
 	NdNodeId	(*via)(Transport *t, NdNodeId peer);	/* TransportLink.via; NULL in all transports but detour.c */
 	void		(*certificates)(Transport *t, TransportCertificates *out);	/* first reloads the files if they have changed */
+	/* Like request(), but this member presents itself as a joining server with this join key. The request reaches callbacks.join_request. */
+	NdStatus	(*request_as_joiner)(Transport *t, const uint8_t join_key[TRANSPORT_JOIN_KEY_BYTES], const char *address, uint64_t request_id,
+									 const uint8_t *data, size_t len, uint32_t timeout_ms);
 } TransportOps;
 
 struct Transport

@@ -178,6 +178,33 @@ def a_removed_node_is_refused(c: Cluster) -> None:
                   consistency="local"), "0")
 
 
+def replace_node(c: Cluster, old: int) -> int:
+    """Replace a running node, with a new token and without waiting for absent nodes."""
+    c.token = c.value(old, "SELECT nodedb.rotate_token()")
+    new = c.new_server()
+    c.join(new)
+    c.wait_ready()
+    c.execute(new, "SELECT nodedb.remove_node(%d)" % old)
+    c.servers.pop(old).discard()
+    return new
+
+
+@test
+def a_returning_node_accepts_nodes_that_joined_meanwhile(_: Cluster) -> None:
+    """Node 3 knows no running node and only the first token, but the majority needs its vote."""
+    with Cluster(nodes=3, tidy="the test replaces nodes") as c:
+        c.execute(1, "CREATE TABLE note (id int PRIMARY KEY)")
+        c.stop(3)
+        first, second = replace_node(c, 1), replace_node(c, 2)
+        c.execute(second, "INSERT INTO note VALUES (1)")
+        c.kill(first)
+        c.restart(second)
+        c.start(3)
+        c.wait_ready()
+        c.execute(3, "INSERT INTO note VALUES (2)")
+        equal(c.value(second, "SELECT sum(id) FROM note"), "3")
+
+
 @long_test
 def a_node_that_restarts_before_it_is_reached_completes_its_join(_: Cluster) -> None:
     with Cluster(nodes=1) as c:

@@ -538,6 +538,42 @@ static void test_join_with_certificates(void **state)
 	assert_int_equal(nodes[1].requests, 0);
 }
 
+static bool ask_as_joiner(int from, int to, uint8_t join_key)
+{
+	const uint8_t key[TRANSPORT_JOIN_KEY_BYTES] = {join_key};
+	TestNode *n = &nodes[from];
+	unsigned before = n->answers;
+
+	assert_int_equal(n->t->ops->request_as_joiner(n->t, key, nodes[to].address, 1,
+												  (const uint8_t *) "ping", 4, PATIENCE_MS),
+					 ND_OK);
+	WAIT_FOR(n->answers > before);
+	return n->answer_ok;
+}
+
+/* Node 1 knows neither node 2 nor the current join key. */
+static void test_a_member_asks_as_a_joiner(void **state)
+{
+	(void) state;
+	for (unsigned with_certificate = 0; with_certificate <= 1; with_certificate++)
+	{
+		for (int i = 1; i <= 2; i++)
+		{
+			secure(i, i);
+			nodes[i].trust.join_key[0] = (uint8_t) (40 + i);
+			use_certificate(i, with_certificate ? "ip" : NULL, "ca");
+			restart(i);
+		}
+		ask(2, 1, TRANSPORT_UNKNOWN_MEMBER);
+		assert_true(with_certificate || !ask_as_joiner(2, 1, 42));
+		assert_true(ask_as_joiner(2, 1, 41));
+		/* That connection serves no other request. */
+		ask(2, 1, TRANSPORT_UNKNOWN_MEMBER);
+		assert_int_equal(nodes[1].join_requests, with_certificate + 1);
+		assert_int_equal(nodes[1].requests, 0);
+	}
+}
+
 /* ---- turning TLS on ---- */
 
 static void test_a_link_moves_to_tls_without_a_gap(void **state)
@@ -886,6 +922,7 @@ int main(void)
 		TEST(test_a_node_id_needs_its_key),
 		TEST(test_a_removed_node_is_refused_and_told),
 		TEST(test_join_key),
+		TEST(test_a_member_asks_as_a_joiner),
 		TEST(test_join_with_certificates),
 		TEST(test_a_link_moves_to_tls_without_a_gap),
 		TEST(test_a_node_that_knows_no_keys_catches_up),

@@ -310,6 +310,70 @@ static void a_hint_does_not_outlast_the_log(void **state)
 	kit_free(k);
 }
 
+/* Node 4 introduces itself to node 2, with this token and this host ID for node 2. */
+static void introduce(Kit *k, const char *secret, uint64_t host_id)
+{
+	static RaftConfiguration c;
+	const char prefix[] = "new members 1\n";
+	uint8_t hash[WIRE_TOKEN_HASH_BYTES];
+	uint8_t join_key[TRANSPORT_JOIN_KEY_BYTES];
+	NdBuf request;
+	NdBuf reply;
+
+	c.n = 0;
+	for (NdNodeId id = 1; id <= 4; id++)
+	{
+		NodeMember m = kit_member(id);
+
+		m.key = key_of((uint8_t) id);
+		m.host_id = id == 2 ? host_id : m.host_id;
+		assert_int_equal(wire_member_to_raft(&m, &c.members[c.n++]), ND_OK);
+	}
+	wire_token_hash(secret, strlen(secret), hash);
+	node_join_key(hash, join_key);
+	nd_buf_init(&request);
+	nd_buf_init(&reply);
+	nd_buf_bytes(&request, prefix, strlen(prefix));
+	nd_buf_bytes(&request, join_key, sizeof(join_key));
+	nd_buf_u32(&request, 4);
+	nd_buf_u64(&request, 1000000);
+	assert_int_equal(raft_configuration_encode(&c, &request), ND_OK);
+	for (size_t len = strlen(prefix); len <= request.len; len++)
+	{
+		assert_int_equal(trusted(2, 4), -1);
+		assert_int_equal(node_answer_joiner(k->nodes[2].node, request.data, len, &reply), ND_OK);
+		assert_int_equal(reply.len, 0);
+		kit_settle(k);
+	}
+	nd_buf_free(&request);
+}
+
+static void only_a_node_without_a_leader_accepts_an_introduction(void **state)
+{
+	Kit *k = cluster(3);
+	uint64_t host_id = kit_member(2).host_id;
+
+	(void) state;
+	set_token(k, "beef");
+	introduce(k, "beef", host_id);
+	kit_stop(k, 1, true);
+	kit_stop(k, 3, true);
+	restart(k, 2);
+	kit_tick(k, KIT_ELECTION);
+	introduce(k, "beef", host_id);
+	kit_tick(k, SETTLE);
+	introduce(k, SECRET, host_id);
+	introduce(k, "beef", host_id + 1);
+	introduce(k, "beef", host_id);
+	assert_int_equal(trusted(2, 4), 4);
+	/* The real members contradict it. */
+	restart(k, 1);
+	restart(k, 3);
+	kit_tick(k, SETTLE);
+	assert_int_equal(trusted(2, 4), -1);
+	kit_free(k);
+}
+
 static void a_join_registers_the_key(void **state)
 {
 	Kit *k = cluster(3);
@@ -430,6 +494,7 @@ int main(void)
 		cmocka_unit_test(a_restart_never_relaxes_the_rules),
 		cmocka_unit_test(a_removed_key_is_never_trusted_again),
 		cmocka_unit_test(a_hint_does_not_outlast_the_log),
+		cmocka_unit_test(only_a_node_without_a_leader_accepts_an_introduction),
 		cmocka_unit_test(a_join_registers_the_key),
 		cmocka_unit_test(only_an_administrator_replaces_a_key),
 		cmocka_unit_test(zones_follow_the_host),

@@ -8,6 +8,7 @@
 #include "raft_worker/copies_internal.h"
 
 #include "node/formats.h"
+#include "node/serving_reason.h"
 #include "state/member/major_upgrade.h"
 #include "state/applier/stuck.h"
 
@@ -48,6 +49,25 @@ static const char *frozen_group_reason(void)
 	return why;
 }
 
+/*
+ * A node that has restarted cannot catch up before its groups commit again, and that may need the
+ * receiver's log. So it sends a copy anyway if no member serves. The copy checkpoints show whether
+ * its tables are recent enough, and group 0 whether they have diverged.
+ */
+static bool is_current_enough(NdNodeId receiver)
+{
+	const NodedbShared *s = nodedb_shared;
+	const NodeGroupStatus *meta = &nodedb_groups[ND_GROUP_META].status;
+
+	if (pg_atomic_read_u32(&nodedb_shared->caught_up))
+		return true;
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->members[i].node != receiver && s->member_connected[i] &&
+			s->member_health[i].seen.said.serving == SERVING_READY + 1)
+			return false;
+	return meta->raft.leader != 0 && meta->delivered >= meta->raft.commit;
+}
+
 bool copy_out_is_sending(void)
 {
 	return worker_is_running(&sender);
@@ -66,7 +86,7 @@ void copy_out_asked(uint64 request_id, const WireCopyMessage *m)
 	else if (m->total > 0)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "the copy is no longer in progress");
 	else if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING ||
-			 !pg_atomic_read_u32(&nodedb_shared->caught_up) || stuck_now() ||
+			 !is_current_enough(to->node) || stuck_now() ||
 			 pg_atomic_read_u32(&copy_shared->wanted) || copy_shared->log_needs_copy)
 		copy_answer(request_id, m, WIRE_COPY_OVER, "its own tables are not up to date");
 	else if (major_upgrade_version_in(node_member_traits(rw.node, to->node),

@@ -7,7 +7,8 @@
  * leader does not know the holder. For PERMIT_MS it therefore grants the permit only to a member
  * that claims to hold it already.
  *
- * Invariant: a voter restarts with a copy only while it holds the permit, by its own clock.
+ * Invariant: a voter restarts with a copy only while it holds the permit, by its own clock, or if
+ * the cluster cannot commit until that voter has its copy.
  */
 #include "raft_worker/copies_internal.h"
 
@@ -150,7 +151,11 @@ static bool is_voter(void)
 
 bool copy_queue_is_mine(void)
 {
-	return !is_voter() || GetCurrentTimestamp() < permit_until;
+	uint32 others;
+	uint32 voters;
+
+	return !is_voter() || GetCurrentTimestamp() < permit_until ||
+		   (copy_shared->log_needs_copy && !copy_others_suffice(&others, &voters));
 }
 
 void copy_queue_turn(void)
