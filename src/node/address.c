@@ -33,6 +33,8 @@
  *   are tried, and the one that contradicts what its peers remember stops.
  * - If all nodes have moved, each queries the addresses that the administrator configured. One
  *   correct address is enough.
+ * - A node that was away when this one joined refuses the request, and gets an introduction
+ *   (introduction.c).
  * - A leader of group 0 that runs version 0.1 ignores announcements. The newer nodes still connect,
  *   and the next leader updates the configuration.
  */
@@ -226,14 +228,16 @@ bool node_answer_words(Node *n, const uint8_t *request, size_t len, NdBuf *answe
 
 bool node_take_answer(Node *n, uint64_t request_id, bool ok, const uint8_t *data, size_t len)
 {
+	NodeAddresses *a = &n->addresses;
+
 	if ((request_id & ~(REQUEST_IDS - 1)) != REQUEST_IDS)
 		return false;
 	if (ok && n->failed == ND_OK)
 		(void) take_words(n, data, len);
-	for (uint32_t i = 0; !ok && len > 0 && i < n->n_peers; i++)
-		if (n->peers[i].query_id == request_id)
-			n->peers[i].refuses_self = memmem(data, len, TRANSPORT_UNKNOWN_MEMBER,
-											  strlen(TRANSPORT_UNKNOWN_MEMBER)) != NULL;
+	for (uint32_t i = 0; !ok && len > 0 && i < a->n_queries; i++)
+		if (a->queries[i].id == request_id)
+			a->queries[i].needs_introduction = memmem(data, len, TRANSPORT_UNKNOWN_MEMBER,
+													  strlen(TRANSPORT_UNKNOWN_MEMBER)) != NULL;
 	return true;
 }
 
@@ -255,14 +259,36 @@ static uint64_t new_request_id(Node *n)
 	return REQUEST_IDS | ++n->addresses.last_request;
 }
 
-/* Returns the ID of the request. */
-static uint64_t query_address(Node *n, const char *address, const NdBuf *question)
+static void query_address(Node *n, const char *address, const NdBuf *question)
 {
-	uint64_t id = new_request_id(n);
+	AddressQuery *q = &n->addresses.queries[n->addresses.n_queries++];
 
-	(void) n->transport->ops->request(n->transport, address, id, question->data, question->len,
+	*q = (AddressQuery){.id = new_request_id(n)};
+	memcpy(q->address, address, strlen(address) + 1);
+	(void) n->transport->ops->request(n->transport, address, q->id, question->data, question->len,
 									  ANSWER_MS);
-	return id;
+}
+
+/* End the last round of queries, and introduce this node to the nodes that have refused them. */
+static void send_introductions(Node *n)
+{
+	NodeAddresses *a = &n->addresses;
+	const TransportOps *ops = n->transport->ops;
+	const uint8_t *join_key = NULL;
+	NdBuf message;
+
+	nd_buf_init(&message);
+	for (const AddressQuery *q = a->queries; q < a->queries + a->n_queries; q++)
+	{
+		if (!q->needs_introduction || ops->request_as_joiner == NULL)
+			continue;
+		if (join_key == NULL && (join_key = node__put_introduction(n, &message)) == NULL)
+			break;
+		(void) ops->request_as_joiner(n->transport, join_key, q->address, new_request_id(n),
+									  message.data, message.len, ANSWER_MS);
+	}
+	a->n_queries = 0;
+	nd_buf_free(&message);
 }
 
 /*
@@ -274,15 +300,16 @@ static void query_absent_members(Node *n, bool all_here)
 	NodeAddresses *a = &n->addresses;
 	NdBuf question;
 
+	send_introductions(n);
 	nd_buf_init(&question);
 	if (put_words(n, &question))
 	{
 		for (uint32_t i = 0; i < n->n_peers; i++)
 			if (n->peers[i].wanted && !has_link(n, &n->peers[i]) &&
 				n->peers[i].node < n->config.self)
-				n->peers[i].query_id = query_address(n, n->peers[i].address, &question);
+				query_address(n, n->peers[i].address, &question);
 		for (uint32_t i = 0; !all_here && i < a->n_places; i++)
-			(void) query_address(n, a->places[i], &question);
+			query_address(n, a->places[i], &question);
 	}
 	nd_buf_free(&question);
 }
@@ -316,7 +343,6 @@ static void search_absent_members(Node *n)
 	}
 	if (away == 0 || n->tick < a->ask_tick)
 		return;
-	node__introduce(n, new_request_id(n), ANSWER_MS);
 	query_absent_members(n, away == 0);
 	a->pause_ms = 2 * a->pause_ms < PAUSE_MAX_MS ? 2 * a->pause_ms : PAUSE_MAX_MS;
 	a->ask_tick = tick_after_ms(n, a->pause_ms);

@@ -37,6 +37,13 @@ typedef struct MemberWord
 	char address[ND_ADDRESS_MAX];
 } MemberWord;
 
+typedef struct AddressQuery
+{
+	uint64_t id;
+	bool needs_introduction; /* the node at that address does not know this one */
+	char address[ND_ADDRESS_MAX];
+} AddressQuery;
+
 typedef struct NodeAddresses
 {
 	char own[ND_ADDRESS_MAX]; /* empty until the host sets it */
@@ -51,6 +58,8 @@ typedef struct NodeAddresses
 	uint32_t pause_ms;	/* between questions */
 	uint64_t ask_tick;	/* when to send the next queries */
 	uint64_t last_request;
+	uint32_t n_queries; /* of the last round */
+	AddressQuery queries[2 * RAFT_MEMBERS_MAX + NODE_PLACES_MAX];
 	uint64_t tell_tick; /* earliest next message to the leader of group 0 */
 	bool twin_told;
 } NodeAddresses;

@@ -59,38 +59,17 @@ static bool next_join_key(Node *n)
  * The configuration may be uncommitted as far as this node knows, because after a restart it can
  * need the receiver's vote to find out.
  */
-static bool put_introduction(Node *n, NdBuf *buf)
+const uint8_t *node__put_introduction(Node *n, NdBuf *buf)
 {
 	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
 
 	if (!next_join_key(n))
-		return false;
+		return NULL;
 	nd_buf_bytes(buf, PREFIX, strlen(PREFIX));
 	nd_buf_bytes(buf, n->keys.tried_key, sizeof(n->keys.tried_key));
 	nd_buf_u32(buf, n->config.self);
 	nd_buf_u64(buf, c->index);
-	return raft_configuration_encode(c, buf) == ND_OK && !buf->failed;
-}
-
-void node__introduce(Node *n, uint64_t request_id, uint32_t timeout_ms)
-{
-	const TransportOps *ops = n->transport->ops;
-	NdBuf buf;
-
-	nd_buf_init(&buf);
-	for (NodePeer *p = n->peers; p < n->peers + n->n_peers; p++)
-	{
-		bool is_due = p->refuses_self && p->wanted && ops->request_as_joiner != NULL;
-
-		p->refuses_self = false;
-		if (!is_due)
-			continue;
-		if (buf.len == 0 && !put_introduction(n, &buf))
-			break;
-		(void) ops->request_as_joiner(n->transport, n->keys.tried_key, p->address, request_id,
-									  buf.data, buf.len, timeout_ms);
-	}
-	nd_buf_free(&buf);
+	return raft_configuration_encode(c, buf) == ND_OK && !buf->failed ? n->keys.tried_key : NULL;
 }
 
 /* ---- receiving ---- */

@@ -7,10 +7,10 @@
 #include "node.h"
 
 /*
- * Send this node's configuration to the peers that have refused it as unknown since the last call.
- * `request_id` is for the transport. The answers are empty.
+ * Encode an introduction, and return the join key with which to send it, or NULL on failure. Each
+ * call tries another of the cluster's tokens. The receiver's answer is empty.
  */
-void node__introduce(Node *n, uint64_t request_id, uint32_t timeout_ms);
+const uint8_t *node__put_introduction(Node *n, NdBuf *buf);
 
 /* If the request is an introduction, handle it and return true. Its sender is not authenticated. */
 bool node__take_introduction(Node *n, const uint8_t *request, size_t len);

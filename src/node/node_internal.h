@@ -94,8 +94,6 @@ typedef struct NodePeer
 	WireFormats formats;		/* as it said last; until then the first release's */
 	char		traits[WIRE_TRAITS_MAX];	/* likewise; until then empty */
 	bool		recalled;		/* what it remembers of this node was compared (disk_rollback.c) */
-	bool		refuses_self;	/* it does not know this node, and needs an introduction (introduction.c) */
-	uint64_t	query_id;		/* of the last address query to it (address.c) */
 	uint32_t	incarnation;	/* of its last connection; 0: there was none */
 	PeerHealth	health;
 	uint64_t	up_tick;

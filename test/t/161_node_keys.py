@@ -206,6 +206,21 @@ def a_returning_node_accepts_nodes_that_joined_meanwhile(_: Cluster) -> None:
 
 
 @long_test
+def a_returning_node_with_a_new_address_is_found_by_newer_nodes(_: Cluster) -> None:
+    with Cluster(nodes=3, tidy="the test replaces nodes") as c:
+        c.stop(3)
+        first, second = replace_node(c, 1), replace_node(c, 2)
+        c.kill(first)
+        port, = free_ports(1, {p for s in c.servers.values() for p in (s.port, s.listen)})
+        c.servers[3].configure("nodedb.listen = '127.0.0.1:%d'" % port)
+        c.start(3)
+        local(c, second, "ALTER SYSTEM SET nodedb.addresses = '127.0.0.1:%d'" % port)
+        local(c, second, "SELECT pg_reload_conf()")
+        c.wait_ready()
+        c.execute(3, "CREATE TABLE note ()")
+
+
+@long_test
 def a_node_that_restarts_before_it_is_reached_completes_its_join(_: Cluster) -> None:
     with Cluster(nodes=1) as c:
         node = c.new_server()

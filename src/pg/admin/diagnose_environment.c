@@ -294,8 +294,8 @@ bool diagnose_address(Diagnosis *t)
 			problem != NULL
 				? psprintf("%s. " LISTEN_ADDRESS_HINT, problem)
 				: "The cluster adopts the new address as soon as this node reaches a majority. "
-				  "If all nodes have moved, set nodedb.addresses to the new addresses on each "
-				  "node, and reload the configuration.";
+				  "If the other nodes have moved or were replaced, set nodedb.addresses to the "
+				  "new addresses on each node, and reload the configuration.";
 		return true;
 	}
 	return false;
