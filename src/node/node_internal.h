@@ -512,6 +512,7 @@ void		node__fail(Node *n, NdStatus status, const char *what);
 bool		node__gather(NodeGroup *g);
 bool		node__flush_poll(Node *n);
 bool		node__flush_start(Node *n);
+void		node__store_members_commit(Node *n);
 void		node__release_clean(Node *n);
 
 /* outbox.c */

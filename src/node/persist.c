@@ -178,6 +178,16 @@ static NdStatus persist(NodeGroup *g)
 	return ND_OK;
 }
 
+/* Without this, a node that restarts and finds no majority would show the members as they were before the last change. */
+void node__store_members_commit(Node *n)
+{
+	NodeGroup  *g = n->groups[0];
+	RaftHardState hard = {.term = g->hard.term, .vote = g->hard.vote, .commit = n->goal.index};
+
+	if (hard.commit > g->hard.commit && node__ready(g) && store_hard_state(n->store, g->id, &hard) == ND_OK)
+		g->hard = hard;
+}
+
 static void send_messages(NodeGroup *g)
 {
 	RaftUpdate *u = &g->update;

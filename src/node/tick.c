@@ -366,6 +366,7 @@ void node_tick(Node *n)
 	node__change_ticks(n);
 	node__attribute_ticks(n);
 	node__key_ticks(n);
+	node__store_members_commit(n);
 	node__space_ticks(n);
 	node__balance(n);
 	retire(n);

@@ -262,6 +262,22 @@ static void a_removed_key_is_never_trusted_again(void **state)
 	kit_free(k);
 }
 
+static void a_node_that_restarts_alone_knows_the_last_change(void **state)
+{
+	Kit *k = cluster(3);
+
+	(void) state;
+	kit_stop(k, 3, true);
+	assert_int_equal(node_remove_member(leader(k), 3), ND_OK);
+	kit_tick(k, SETTLE);
+	kit_stop(k, 1, true);
+	restart(k, 2);
+	kit_tick(k, SETTLE);
+	assert_int_equal(member(k, 2, 1).node, 1);
+	assert_int_equal(member(k, 2, 3).node, 0);
+	kit_free(k);
+}
+
 /* Node 3 reports a configuration with a huge index, in which node `extra` has the key 9. */
 static void send_false_hint(Kit *k, NdNodeId to, NdNodeId extra)
 {
@@ -493,6 +509,7 @@ int main(void)
 		cmocka_unit_test(a_member_misses_the_switch),
 		cmocka_unit_test(a_restart_never_relaxes_the_rules),
 		cmocka_unit_test(a_removed_key_is_never_trusted_again),
+		cmocka_unit_test(a_node_that_restarts_alone_knows_the_last_change),
 		cmocka_unit_test(a_hint_does_not_outlast_the_log),
 		cmocka_unit_test(only_a_node_without_a_leader_accepts_an_introduction),
 		cmocka_unit_test(a_join_registers_the_key),
