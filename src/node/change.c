@@ -320,7 +320,7 @@ static void attempt_change(Node *n, NodeChange *c)
 
 bool node__take_change(Node *n, const WireProposal *p)
 {
-	NodeChange c = {0};
+	NodeChange c = {};
 	NdReader r;
 	const uint8_t *name;
 	const uint8_t *hash;

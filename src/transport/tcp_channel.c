@@ -81,7 +81,7 @@ static int receive_descriptor(int local, void *message, size_t len)
 	if (rights != NULL && rights->cmsg_type == SCM_RIGHTS &&
 		rights->cmsg_len == CMSG_LEN(sizeof fd))
 		memcpy(&fd, CMSG_DATA(rights), sizeof fd);
-	else
+	if (fd < 0)
 		errno = EBADMSG;
 	return fd;
 }

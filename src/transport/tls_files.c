@@ -36,6 +36,7 @@ static char *read_pem(const char *path, char *error, size_t error_len)
 				 ferror(file) ? strerror(errno) : "the file is too long");
 	else
 	{
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): len is at most PEM_BYTES_MAX */
 		text[len] = '\0';
 		if (strlen(text) == len && strstr(text, "-----BEGIN ") != NULL)
 		{

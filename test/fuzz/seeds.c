@@ -94,7 +94,7 @@ static void frames(NdBuf *buf)
 	wire_put_snapshot_chunk(buf, &(WireSnapshotChunk) {1, 2, 3, (const uint8_t *) "data", 4, true, 5});
 	wire_put_snapshot_ack(buf, &(WireSnapshotAck) {1, 2, WIRE_SNAPSHOT_AGAIN, 3});
 	put_buf("fuzz_wire", "chunk", buf);
-	wire_put_health(buf, &(WireHealth) {1, 2, 3, 4, 5, 6, 7, 8, true, false});
+	wire_put_health(buf, &(WireHealth) {.sent = 1, .echoed = 2, .held = 3, .reached = 4, .lag = 5, .disk_us = 6, .leads = 7, .clients = 8, .ready = true});
 	put_buf("fuzz_wire", "health", buf);
 	nd_blob_unref(payload);
 }

@@ -185,6 +185,7 @@ static bool is_same(const SimStrike *a, const SimStrike *b)
 	bool same = a->n == b->n;
 
 	for (uint32_t i = 0; same && i < a->n; i++)
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): n counts the parts */
 		same = a->parts[i].group == b->parts[i].group && a->parts[i].index == b->parts[i].index;
 	return same;
 }

@@ -300,6 +300,15 @@ static struct sockaddr_in loopback(uint16_t port)
 		.sin_family = AF_INET, .sin_port = htons(port), .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
 }
 
+static int new_socket(void)
+{
+	int fd = socket(AF_INET, SOCK_STREAM, 0);
+
+	if (fd < 0)
+		abort();
+	return fd;
+}
+
 static int count_threads(void)
 {
 	DIR *tasks = opendir("/proc/self/task");
@@ -326,7 +335,7 @@ static int setup(void **state)
 		struct sockaddr_in at = loopback(0);
 		socklen_t len = sizeof at;
 
-		fds[i] = socket(AF_INET, SOCK_STREAM, 0);
+		fds[i] = new_socket();
 		assert_int_equal(bind(fds[i], (struct sockaddr *) &at, len), 0);
 		assert_int_equal(getsockname(fds[i], (struct sockaddr *) &at, &len), 0);
 		n->port = ntohs(at.sin_port);
@@ -655,7 +664,7 @@ static void test_other_protocols_start_nothing(void **state)
 	threads = count_threads();
 	for (size_t i = 0; i < 2 * n_callers; i++)
 	{
-		int fd = socket(AF_INET, SOCK_STREAM, 0);
+		int fd = new_socket();
 		char byte;
 
 		assert_int_equal(connect(fd, (struct sockaddr *) &to, sizeof to), 0);
@@ -682,7 +691,7 @@ static void test_idle_callers_do_not_keep_members_out(void **state)
 	restart(2);
 	for (size_t i = 0; i < sizeof callers / sizeof callers[0]; i++)
 	{
-		callers[i] = socket(AF_INET, SOCK_STREAM, 0);
+		callers[i] = new_socket();
 		assert_int_equal(connect(callers[i], (struct sockaddr *) &to, sizeof to), 0);
 		nodes[2].t->ops->poll(nodes[2].t);
 	}

@@ -94,6 +94,7 @@ static void append(uint64_t work)
 	assert_true(w.now.position + 1 < ENTRIES_MAX);
 	w.now.work += work;
 	w.now.entries++;
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the assertion checks the index */
 	w.work_at[++w.now.position] = w.now.work;
 }
 
@@ -165,6 +166,7 @@ static void step(Result *r)
 		append(WORK);
 		w.now.foreign_work += WORK;
 	}
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the assertion checks the index */
 	w.position_at[w.now.ms] = w.now.position;
 	step_voter(&w.voters[0], 2);
 	step_voter(&w.voters[1], 3);

@@ -131,6 +131,7 @@ static void begin_hold(void *ctx, SnapshotHold *hold)
 
 	assert_true(world.n_holds < HOLDS_MAX);
 	hold->ticket = world.n_holds++;
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the assertion checks the index */
 	memcpy(world.delivered_at_hold[hold->ticket], world.delivered[n->id],
 		   sizeof(world.delivered[0]));
 }
@@ -324,6 +325,7 @@ static void propose(NdNodeId origin, NdGroupId a, NdGroupId b)
 	uint64_t counter = ++world.n_txns;
 
 	assert_true(counter < TXNS_MAX);
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the assertion checks the index */
 	world.txns[counter].in_group[a] = world.txns[counter].in_group[b] = true;
 	if (a == b)
 		(void) kit_propose(world.kit, origin, a, counter, 0, counter, NODE_NO_DEADLINE);
@@ -374,6 +376,7 @@ static Taken *take(NdNodeId asker, uint32_t groups)
 	uint64_t number = ++world.n_taken;
 
 	assert_true(number < TAKEN_MAX);
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the assertion checks the index */
 	world.taken[number] = (Taken){.asker = asker, .asked_at = ++world.step};
 	assert_int_equal(node_snapshots_take(world.service[asker], number, &set), ND_OK);
 	return &world.taken[number];

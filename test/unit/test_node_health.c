@@ -224,7 +224,7 @@ static void test_only_path_is_not_removed(void **state)
 	assert_int_equal(kit_role(k, 1, 0, 3), RAFT_VOTER);
 	vias[1][2] = 0;
 	run(k, 2 * SILENCE_TICKS);
-	assert_int_equal(kit_role(k, 1, 0, 3), (RaftRole) -1);
+	assert_int_equal((int) kit_role(k, 1, 0, 3), -1);
 	kit_free(k);
 }
 

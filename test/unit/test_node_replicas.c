@@ -332,8 +332,8 @@ static void a_replaced_leader_waits_for_a_successor(void **state)
 /* Every voter is replaced, so handing the leadership to another one does not help by itself. */
 static void all_replicas_can_move_at_once(void **state)
 {
-	NdNodeId sources[3];
-	NdNodeId targets[3];
+	NdNodeId sources[6];
+	NdNodeId targets[6];
 
 	(void) state;
 	start_cluster(6, 2);
@@ -972,7 +972,7 @@ static bool is_voided(NdNodeId id, TxnId txn, DisputePart part)
 /* Two of five nodes are no majority of the cluster, but they are one of the group. */
 static void the_replicas_of_a_group_decide_its_disputes(void **state)
 {
-	NdNodeId holders[3];
+	NdNodeId holders[5];
 	uint32_t count = 0;
 	DisputePart part = {.group = 2};
 	TxnId txn;

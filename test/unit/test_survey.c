@@ -134,6 +134,7 @@ static void test_messages(void **state)
 	assert_memory_equal(&answer, (&(SurveyAnswer){SURVEY_MEMBER, 2, 3, 4, 5}), sizeof(answer));
 
 	nd_buf_reset(&bytes);
+	/* NOLINTNEXTLINE(clang-analyzer-optin.core.EnumCastOutOfRange): invalid on purpose */
 	survey_encode_answer(&(SurveyAnswer){.kind = SURVEY_MEMBER + 1}, &bytes);
 	assert_false(survey_decode_answer(bytes.data, bytes.len, &answer));
 	nd_buf_free(&bytes);

@@ -102,6 +102,8 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	says = nd_read_u8(&r);
 	says_is_valid =
 		format == FORMAT_DISCARD ? says <= 1 : says >= DISPUTE_CANNOT && says <= DISPUTE_TRIES;
+	if (!says_is_valid)
+		return ND_INVALID;
 	out->alone = format == FORMAT_DISCARD ? says == 1 : format == FORMAT_ALONE;
 	out->says = format == FORMAT_DISCARD ? DISPUTE_DISCARD : (DisputeSays) says;
 	out->node = nd_read_u32(&r);
@@ -115,8 +117,7 @@ NdStatus dispute_decode(const void *data, size_t len, DisputeReport *out)
 	reason = nd_read_u8(&r);
 	text = nd_read_bytes(&r, reason);
 	if (r.failed || nd_reader_left(&r) > 0 || format < 1 || type != TYPE || out->node == 0 ||
-		out->number == 0 || out->txn.node == 0 || out->txn.counter == 0 || !says_is_valid ||
-		!parts_are_valid(out))
+		out->number == 0 || out->txn.node == 0 || out->txn.counter == 0 || !parts_are_valid(out))
 		return ND_INVALID;
 	if (reason > 0)
 		memcpy(out->reason, text, reason);

@@ -168,7 +168,9 @@ bool locks__read_record(NdReader *in, LockRecord *record)
 		return false;
 	op = nd_read_u8(in);
 	in->failed = op == 0 || op >= OP_COUNT;
-	has = in->failed ? 0 : fields[op];
+	if (in->failed)
+		return false;
+	has = fields[op];
 	*record = (LockRecord){.op = (LockOp) op};
 	if (has & FIELD_NODE)
 		record->node = nd_read_u32(in);

@@ -183,8 +183,11 @@ void locks_receive(Locks *locks, NdNodeId from, const uint8_t *data, size_t len)
 		return;
 	}
 	if (header.kind == 0 || !locks__read_header(&in, &header) ||
-		exchange_leader(locks, from, &header) || (g = locks->groups[header.group]) == NULL ||
-		header.term != g->client.term)
+		exchange_leader(locks, from, &header))
+		return;
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): locks__read_header() checks the group */
+	g = locks->groups[header.group];
+	if (g == NULL || header.term != g->client.term)
 		return;
 	if (header.kind != MESSAGE_TO_LEADER)
 		locks__client_receive(&g->client, from, &header, &in);

@@ -433,6 +433,7 @@ static bool improve_group(Planner *planner, GroupPlacement *g, uint32_t id, uint
 		uint32_t from = view.wanted[k];
 		uint32_t before = zone_neighbors(cluster, &view, from, NONE);
 
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): view.wanted never holds NONE */
 		if (loads[from] < level || is_pinned(g, cluster->nodes[from].node))
 			continue;
 		for (uint32_t to = 0; to < cluster->count; to++)

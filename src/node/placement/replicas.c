@@ -37,6 +37,7 @@ static bool can_be_placed(NdGroupId id)
 /* The entry of a group that cannot be placed stays zero, which means READY. */
 static LocalReplica *local_of(const NodeGroup *g)
 {
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): can_be_placed() checks the index */
 	return &g->node->replicas->local[can_be_placed(g->id) ? g->id : 0];
 }
 
@@ -66,6 +67,7 @@ const GroupPlacement *node__placement(const NodeGroup *g)
 {
 	const Placement *p = g->node->replicas->placement;
 
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): can_be_placed() checks the index */
 	if (p == NULL || !p->active || !can_be_placed(g->id) || p->groups[g->id].count == 0)
 		return NULL;
 	return &p->groups[g->id];

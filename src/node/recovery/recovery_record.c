@@ -146,6 +146,7 @@ void node__propose_recovery(NodeGroup *g, const RecoveryRequest *request)
 		!(node__awaits_backup(g) || node__route_unavailable(g)))
 		return;
 	*r->scratch = *r->placement;
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): node__placement() checks the index */
 	place_only_on(&r->scratch->groups[g->id], request->survivor);
 	nd_buf_init(&buf);
 	encode_head(&record, &buf);

@@ -16,6 +16,7 @@
 #include "shard_tree.h"
 #include "state/replica/replicas.h"
 #include "util/hash_table.h"
+#include "util/var_query.h"
 
 #include "access/sysattr.h"
 #include "access/xact.h"
@@ -156,7 +157,7 @@ typedef struct Adaptation
 
 static Node *adapt_column(Var *column, const Adaptation *adaptation)
 {
-	const Query *query = list_nth(adaptation->queries, (int) column->varlevelsup);
+	const Query *query = var_query(column, adaptation->queries);
 	Oid relid = rt_fetch(column->varno, query->rtable)->relid;
 	ListCell *name;
 

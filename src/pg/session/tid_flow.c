@@ -11,6 +11,7 @@
 
 #include "shard_tid.h"
 #include "util/user_code.h"
+#include "util/var_query.h"
 
 #include "access/htup_details.h"
 #include "access/sysattr.h"
@@ -155,7 +156,7 @@ static void add_input_column(Var *var, const RangeTblEntry *source, Examination 
 
 static void examine_column(Var *var, Examination *exam)
 {
-	const Query *query = list_nth(exam->queries, (int) var->varlevelsup);
+	const Query *query = var_query(var, exam->queries);
 	const RangeTblEntry *source = rt_fetch(var->varno, query->rtable);
 
 	if (var->varattno == InvalidAttrNumber && computes_tids(source))

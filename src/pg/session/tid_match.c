@@ -4,6 +4,7 @@
 #include "tid_match.h"
 
 #include "util/hash_partitions.h"
+#include "util/var_query.h"
 
 #include "access/sysattr.h"
 #include "catalog/pg_class.h"
@@ -97,7 +98,7 @@ static void add_pairs(Node *condition, const SubLink *link, Search *search)
 
 static void add_row(const Var *var, Search *search)
 {
-	const Query *query = list_nth(search->queries, (int) var->varlevelsup);
+	const Query *query = var_query(var, search->queries);
 	RangeTblEntry *source = rt_fetch(var->varno, query->rtable);
 
 	if (find_distribution_column(source->relid) >= 0)

@@ -6,6 +6,7 @@
 #include "placement.h"
 #include "shard_tree.h"
 #include "util/hash_table.h"
+#include "util/var_query.h"
 
 #include "catalog/index.h"
 #include "catalog/pg_constraint.h"
@@ -273,7 +274,7 @@ static Expr *has_children(const Var *column)
 
 static Node *replace_column(Change *change, Var *column)
 {
-	const Query *query = list_nth(change->queries, (int) column->varlevelsup);
+	const Query *query = var_query(column, change->queries);
 	Oid catalog = rt_fetch(column->varno, query->rtable)->relid;
 	AttrNumber key = catalog == RelationRelationId ? Anum_pg_class_oid : Anum_pg_seclabel_objoid;
 

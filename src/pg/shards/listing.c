@@ -11,6 +11,7 @@
  * 3. Any other query sees the shards, but not their derived foreign keys.
  */
 #include "as_table.h"
+#include "util/var_query.h"
 
 #include "catalog_view.h"
 #include "shard_tree.h"
@@ -66,14 +67,14 @@ typedef struct Survey
 
 static Oid catalog_of(const Var *var, const Survey *survey)
 {
-	const Query *query = list_nth(survey->queries, (int) var->varlevelsup);
+	const Query *query = var_query(var, survey->queries);
 
 	return rt_fetch(var->varno, query->rtable)->relid;
 }
 
 static void note_column(const Var *var, const Survey *survey)
 {
-	const Query *query = list_nth(survey->queries, (int) var->varlevelsup);
+	const Query *query = var_query(var, survey->queries);
 	const RangeTblEntry *table = rt_fetch(var->varno, query->rtable);
 	AttrNumber tested = survey->is_in_condition ? var->varattno : InvalidAttrNumber;
 	Oid catalog = table->relid;

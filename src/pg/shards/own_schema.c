@@ -268,12 +268,15 @@ static bool uses_table(Node *value, const NameSearch *search)
 /* The other rows fail such a condition anyway, so a filter makes no further orphans. */
 static void note_equated_names(Node *condition, NameSearch *search)
 {
-	List *operands = condition != NULL ? operands_of_equality(condition) : NIL;
+	List *operands;
 	ListCell *cell;
 
+	if (condition == NULL)
+		return;
+	operands = operands_of_equality(condition);
 	foreach (cell, is_andclause(condition) ? ((BoolExpr *) condition)->args : NIL)
 		note_equated_names(lfirst(cell), search);
-	for (int side = 0; list_length(operands) == 2 && side < 2; side++)
+	for (int side = 0; operands != NIL && list_length(operands) == 2 && side < 2; side++)
 		if (!uses_table(list_nth(operands, 1 - side), search))
 			foreach (cell, find_origins(list_nth(operands, side), search->queries))
 				if (is_name(lfirst(cell)))

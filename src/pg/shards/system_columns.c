@@ -15,6 +15,7 @@
 #include "util/catalog_scan.h"
 #include "util/rights.h"
 #include "util/user_code.h"
+#include "util/var_query.h"
 
 #include "access/sysattr.h"
 #include "access/table.h"
@@ -66,7 +67,7 @@ static bool is_column(const Node *node, AttrNumber number)
 
 static const RangeTblEntry *source_of(const Var *column, const Mapping *mapping)
 {
-	const Query *query = list_nth(mapping->queries, (int) column->varlevelsup);
+	const Query *query = var_query(column, mapping->queries);
 
 	return rt_fetch(column->varno, query->rtable);
 }
@@ -232,7 +233,7 @@ static bool has_statement_trigger(Oid relid, CmdType command)
 /* The updatable cursors of psqlODBC change a row by its ctid, in the table that tableoid names. */
 static void check_change_by_ctid(const Var *ctid, const Mapping *mapping)
 {
-	const Query *query = list_nth(mapping->queries, (int) ctid->varlevelsup);
+	const Query *query = var_query(ctid, mapping->queries);
 	Oid shard = source_of(ctid, mapping)->relid;
 	Oid table = shard_tree_identify(shard).table;
 

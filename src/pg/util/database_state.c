@@ -73,6 +73,7 @@ static int find_instance(const DatabaseStates *states)
 	}
 	if (shared->used < MaxBackends)
 		unused = shared->used++;
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): each process uses at most one entry */
 	shared->owners[unused].database = MyDatabaseId;
 	memset(instance(states, unused), 0, states->size);
 	if (states->init != NULL)

@@ -167,7 +167,7 @@ static pid_t start_program(const char *const *arguments, const char *log)
 	if (child != 0)
 		return child < 0 ? 0 : child;
 	output = log ? open(log, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600) : STDERR_FILENO;
-	if (prctl(PR_SET_PDEATHSIG, SIGINT) == 0 && dup2(output, STDOUT_FILENO) >= 0 &&
+	if (output >= 0 && prctl(PR_SET_PDEATHSIG, SIGINT) == 0 && dup2(output, STDOUT_FILENO) >= 0 &&
 		dup2(output, STDERR_FILENO) >= 0)
 		execvp(arguments[0], (char *const *) arguments);
 	report_error("could not run \"%s\": %m", arguments[0]);

@@ -227,6 +227,7 @@ static char *read_line(FILE *from)
 		free(line);
 		return NULL;
 	}
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): getline() terminates the line */
 	line[strcspn(line, "\r\n")] = '\0';
 	return line;
 }

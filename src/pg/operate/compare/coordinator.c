@@ -210,7 +210,7 @@ void nodedb_compare_coordinator_main(Oid database, MemoryContext context)
 	pgstat_report_activity(STATE_RUNNING, "comparing the tables of all nodes");
 	while (last < LAST_STEPS)
 	{
-		CompareStep s = {.kind = STEP_NEXT, .stays_in_round = c->n_open > 0};
+		CompareStep s = {.kind = STEP_NEXT, .stays_in_round = c->n_open != 0};
 
 		if (c->n_open == 0)
 			MemoryContextReset(c->context);

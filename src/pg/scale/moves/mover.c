@@ -43,8 +43,8 @@ typedef struct GroupWork
 	int last_sqlerrcode;
 	TimestampTz retry_at;
 	MoveStarvation starvation;
-	MovePhase phase; /* to which databases_done belongs */
 	List *databases_done;
+	MovePhase phase;   /* to which databases_done belongs */
 	bool counted;	   /* the progress has the totals */
 	bool has_marks;	   /* it is ready, but the marks remain */
 	bool disk_is_full; /* the attempt is given up */

@@ -109,7 +109,7 @@ void aggregates_prefer_partial(PlannerInfo *root, RelOptInfo *input, RelOptInfo 
 	if (partial == NULL || !IS_PARTITIONED_REL(input) || root->parse->groupingSets != NIL ||
 		(strategy == AGG_HASHED && !(extra->flags & GROUPING_CAN_USE_HASH)))
 		return;
-	if (!add_shard_paths(root, input, &shards) || !has_remote_shard(root, shards))
+	if (!add_shard_paths(root, input, &shards) || shards == NIL || !has_remote_shard(root, shards))
 		return;
 	keys = keys_of(linitial(shards));
 	append = (Path *) create_append_path(root, partial, shards, NIL, NIL, NULL, 0, false, -1);

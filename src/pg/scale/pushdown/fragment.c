@@ -128,8 +128,9 @@ static List *serialize(const Plan *plan, Fragment *fragment, const List *all_sub
 	}
 	portable = portable_copy(plan, subplans, &inputs, &fragment->lazy_inputs);
 	collect(portable, &collector);
-	foreach (cell, fragment->subplans)
-		collect(list_nth(subplans, lfirst_int(cell) - 1), &collector);
+	foreach (cell, subplans)
+		if (lfirst(cell) != NULL)
+			collect(lfirst(cell), &collector);
 	fragment->plan_text =
 		subplans != NIL ? nodeToString(lcons(portable, subplans)) : nodeToString(portable);
 	return inputs;

@@ -113,6 +113,7 @@ static CachedRow *find_entry(Relation rel, ItemPointer tid)
 
 static void drop_tuple(CachedRow *entry)
 {
+	/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the list head is not an entry */
 	cache.bytes -= GetMemoryChunkSpace(entry->row) + ENTRY_BYTES;
 	dlist_delete(&entry->link);
 	heap_freetuple(entry->row);
@@ -260,6 +261,7 @@ static int list_doubtful_rows(CachedRow *first, CommandId command, uint64 lock_i
 	{
 		const CachedRow *entry = dlist_container(CachedRow, link, node);
 
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the list head is not an entry */
 		if (entry->key.relid == first->key.relid && was_newest(entry, command) &&
 			may_be_outdated(entry, lock_index))
 			tids[count++] = entry->row->t_self;

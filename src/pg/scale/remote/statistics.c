@@ -194,6 +194,7 @@ static void put_column(StringInfo out, HeapTuple row)
 	pq_sendfloat4(out, form->stadistinct);
 	for (int slot = 0; slot < STATISTIC_NUM_SLOTS; slot++)
 	{
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): the slots are adjacent fields */
 		pq_sendint16(out, (&form->stakind1)[slot]);
 		object_name_put_operator(out, (&form->staop1)[slot]);
 		object_name_put_collation(out, (&form->stacoll1)[slot]);

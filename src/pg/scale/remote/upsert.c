@@ -235,6 +235,7 @@ static bool has_searched_key(const Search *search, const InputRow *row)
 		return false;
 	for (int i = 0; i < search->index->n_columns; i++)
 	{
+		/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): read_key() checks the column */
 		Form_pg_attribute column = TupleDescAttr(RelationGetDescr(search->upsert->target),
 												 search->arbiter->columns[i] - 1);
 

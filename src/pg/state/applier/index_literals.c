@@ -256,6 +256,7 @@ static bool has_rival(Node *call, int location, Oid oid, List *arguments, const 
 	for (int i = 0; is_exact && i < count; i++)
 		is_exact =
 			chosen.types[i] ==
+			/* NOLINTNEXTLINE(clang-analyzer-security.ArrayBound): oprright follows oprleft */
 			(is_operator && count == 2 && types[i] == UNKNOWNOID ? chosen.types[1 - i] : types[i]);
 	for (int i = 0; i < rows->n_members && !result; i++)
 	{
