@@ -50,6 +50,7 @@
 #define WISH_ADDRESS 0x41 /* "A"; distinct from the types in operate.c */
 #define REQUEST_IDS (UINT64_C(1) << 62)
 #define ANSWER_MS 2000
+#define INTRODUCTIONS_PER_ROUND 16 /* each tries one token at one node */
 #define PAUSE_MIN_MS 1000
 #define PAUSE_MAX_MS 2000 /* an emptied server must get a call within nodedb.init_wait */
 /*
@@ -274,20 +275,24 @@ static void send_introductions(Node *n)
 {
 	NodeAddresses *a = &n->addresses;
 	const TransportOps *ops = n->transport->ops;
-	const uint8_t *join_key = NULL;
+	uint32_t count = 0;
 	NdBuf message;
 
-	nd_buf_init(&message);
-	for (const AddressQuery *q = a->queries; q < a->queries + a->n_queries; q++)
-	{
-		if (!q->needs_introduction || ops->request_as_joiner == NULL)
-			continue;
-		if (join_key == NULL && (join_key = node__put_introduction(n, &message)) == NULL)
-			break;
-		(void) ops->request_as_joiner(n->transport, join_key, q->address, new_request_id(n),
-									  message.data, message.len, ANSWER_MS);
-	}
+	for (uint32_t i = 0; ops->request_as_joiner != NULL && i < a->n_queries; i++)
+		if (a->queries[i].needs_introduction)
+			a->queries[count++] = a->queries[i];
 	a->n_queries = 0;
+	nd_buf_init(&message);
+	for (uint32_t sent = 0; count > 0 && sent < INTRODUCTIONS_PER_ROUND; sent += count)
+	{
+		const uint8_t *join_key = node__next_introduction(n, &message);
+
+		if (join_key == NULL)
+			break;
+		for (uint32_t i = 0; i < count; i++)
+			(void) ops->request_as_joiner(n->transport, join_key, a->queries[i].address,
+										  new_request_id(n), message.data, message.len, ANSWER_MS);
+	}
 	nd_buf_free(&message);
 }
 

@@ -32,39 +32,42 @@
 
 /* ---- sending ---- */
 
-/* Choose the token before the one that was tried last. After the oldest, start again. */
+/* Choose the token before the one that was tried last. Returns false once after the oldest. */
 static bool next_join_key(Node *n)
 {
 	NodeKeys *k = &n->keys;
 	uint8_t key[TRANSPORT_JOIN_KEY_BYTES];
 	WireMeta record;
 
-	while (k->tried_index > 0 &&
-		   node__read_record_before(n, k->tried_index, &k->tried_index, &record) &&
-		   k->tried_index > 0 && record.has_token)
+	if (k->tried_index == 0)
+	{
+		k->tried_index = store_last_index(n->store, ND_GROUP_META) + 1;
+		memset(k->tried_key, 0, sizeof(k->tried_key));
+	}
+	while (node__read_record_before(n, k->tried_index, &k->tried_index, &record) &&
+		   k->tried_index > 0)
 	{
 		node_join_key(record.token_hash, key);
-		if (memcmp(key, k->tried_key, sizeof(key)) != 0)
+		if (record.has_token && memcmp(key, k->tried_key, sizeof(key)) != 0)
 		{
 			memcpy(k->tried_key, key, sizeof(key));
 			return true;
 		}
 	}
-	k->tried_index = store_last_index(n->store, ND_GROUP_META) + 1;
-	memcpy(k->tried_key, k->trust.join_key, sizeof(k->tried_key));
-	return k->trust.has_join_key;
+	return false;
 }
 
 /*
  * The configuration may be uncommitted as far as this node knows, because after a restart it can
  * need the receiver's vote to find out.
  */
-const uint8_t *node__put_introduction(Node *n, NdBuf *buf)
+const uint8_t *node__next_introduction(Node *n, NdBuf *buf)
 {
 	const RaftConfiguration *c = raft_configuration(n->groups[0]->raft);
 
 	if (!next_join_key(n))
 		return NULL;
+	nd_buf_reset(buf);
 	nd_buf_bytes(buf, PREFIX, strlen(PREFIX));
 	nd_buf_bytes(buf, n->keys.tried_key, sizeof(n->keys.tried_key));
 	nd_buf_u32(buf, n->config.self);

@@ -7,10 +7,11 @@
 #include "node.h"
 
 /*
- * Encode an introduction, and return the join key with which to send it, or NULL on failure. Each
- * call tries another of the cluster's tokens. The receiver's answer is empty.
+ * Replace the contents of `buf` with an introduction, and return the join key with which to send it.
+ * Each call uses an older token of the cluster. Returns NULL on failure, and once after the oldest
+ * token. The receiver's answer is empty.
  */
-const uint8_t *node__put_introduction(Node *n, NdBuf *buf);
+const uint8_t *node__next_introduction(Node *n, NdBuf *buf);
 
 /* If the request is an introduction, handle it and return true. Its sender is not authenticated. */
 bool node__take_introduction(Node *n, const uint8_t *request, size_t len);

@@ -195,6 +195,8 @@ def a_returning_node_accepts_nodes_that_joined_meanwhile(_: Cluster) -> None:
     with Cluster(nodes=3, tidy="the test replaces nodes") as c:
         c.execute(1, "CREATE TABLE note (id int PRIMARY KEY)")
         c.stop(3)
+        for _ in range(60):
+            c.execute(1, "SELECT nodedb.rotate_token()")
         first, second = replace_node(c, 1), replace_node(c, 2)
         c.execute(second, "INSERT INTO note VALUES (1)")
         c.kill(first)
