@@ -191,7 +191,10 @@ def replace_node(c: Cluster, old: int) -> int:
 
 @test
 def a_returning_node_accepts_nodes_that_joined_meanwhile(_: Cluster) -> None:
-    """Node 3 knows no running node and only the first token, but the majority needs its vote."""
+    """Node 3 knows no running node and only the first token, but the majority needs it.
+
+    It also needs a copy. Both donors have restarted without a majority, and the first one fails.
+    """
     with Cluster(nodes=3, tidy="the test replaces nodes") as c:
         c.execute(1, "CREATE TABLE note (id int PRIMARY KEY)")
         c.stop(3)
@@ -201,10 +204,21 @@ def a_returning_node_accepts_nodes_that_joined_meanwhile(_: Cluster) -> None:
         c.execute(second, "INSERT INTO note VALUES (1)")
         c.kill(first)
         c.restart(second)
+        c.servers[3].configure("nodedb.stop_at = 'copy-files'")
         c.start(3)
+        poll("the cause of the outage", lambda: "NO MAJORITY until node 3" in status(c, second))
+        stopped(c, 3, "copy-files")
+        c.start(first)
+        poll("another donor", lambda: "node %d (incarnation" % first in c.log(3))
+        c.kill(second)
+        poll("node 3 to give up its donor", lambda: "is no longer connected" in c.log(3))
+        c.servers[3].configure("nodedb.stop_at = ''")
+        local(c, 3, "SELECT pg_reload_conf()")
+        poll("the copy", lambda: "tables of node %d" % first in c.log(3)
+             or release(c, 3, "copy-files") < 0)
         c.wait_ready()
         c.execute(3, "INSERT INTO note VALUES (2)")
-        equal(c.value(second, "SELECT sum(id) FROM note"), "3")
+        equal(c.value(first, "SELECT sum(id) FROM note"), "3")
 
 
 @long_test

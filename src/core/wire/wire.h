@@ -254,6 +254,7 @@ typedef struct WireHealth
 	NdNodeId	unlinked[RAFT_MEMBERS_MAX];	/* members that it reaches only through a third one, or not at all */
 	bool		tablespace_full;	/* like `disk_full`, for the disk of any tablespace */
 	bool		is_idle;		/* it has nothing that it could apply, so any `lag` waits for other nodes */
+	bool		needs_copy;		/* its log cannot take new entries until it has a node copy */
 } WireHealth;
 
 /* A message of the lock service (src/core/locks). Older nodes skip it. */

@@ -285,6 +285,7 @@ void wire_put_health(NdBuf *buf, const WireHealth *h)
 	msg.disk_full = h->disk_full;
 	msg.tablespace_full = h->tablespace_full;
 	msg.is_idle = h->is_idle;
+	msg.needs_copy = h->needs_copy;
 	msg.frees_space = h->frees_space;
 	msg.connections_full = h->connections_full;
 	msg.link_is_poor = h->link_is_poor;
@@ -453,7 +454,7 @@ static void hand_small(const Nodedb__Frame *f, const WireSink *sink)
 		const Nodedb__Health *h = f->health[i];
 		WireHealth	health = {h->sent, h->echoed, h->held, h->reached, h->lag, h->disk_us, h->leads, h->clients, h->ready != 0, h->drained != 0, h->serving,
 			h->applied, h->catch_up_ms, h->unreached_groups, h->disk_full != 0, h->frees_space != 0, h->connections_full != 0,
-			h->link_is_poor != 0, h->flawed_links, 0, {0}, h->tablespace_full != 0, h->is_idle != 0};
+			h->link_is_poor != 0, h->flawed_links, 0, {0}, h->tablespace_full != 0, h->is_idle != 0, h->needs_copy != 0};
 
 		for (size_t k = 0; k < h->n_unlinked && k < RAFT_MEMBERS_MAX; k++)
 			health.unlinked[health.unlinked_count++] = h->unlinked[k];

@@ -57,6 +57,7 @@ extern bool diagnose_http(Diagnosis *t);
 extern bool diagnose_copy_has_stopped(void);
 extern bool diagnose_copy_stopped(Diagnosis *t);
 extern bool diagnose_copy_needed(Diagnosis *t);
+extern bool diagnose_majority_needs_copy(Diagnosis *t);
 extern bool diagnose_backup_needed(Diagnosis *t);
 extern bool diagnose_backup_failing(Diagnosis *t);
 

@@ -61,6 +61,35 @@ bool diagnose_copy_needed(Diagnosis *t)
 	return true;
 }
 
+bool diagnose_majority_needs_copy(Diagnosis *t)
+{
+	const NodedbShared *s = nodedb_shared;
+	const NodeMember *waiting = NULL;
+	uint32 voters = 0;
+	uint32 connected = 0;
+	uint32 working = 0;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+	{
+		if (s->members[i].role != RAFT_VOTER)
+			continue;
+		voters++;
+		connected += s->member_connected[i];
+		if (s->member_connected[i] && s->member_health[i].seen.said.needs_copy)
+			waiting = &s->members[i];
+		else
+			working += s->member_connected[i];
+	}
+	if (waiting == NULL || connected <= voters / 2 || working > voters / 2)
+		return false;
+	t->state = psprintf("NO MAJORITY until node %u \"%s\" has received a node copy", waiting->node,
+						waiting->name);
+	t->clients = "Writes and strong reads fail on all nodes until then.";
+	t->remedy = "Start the nodes that are NOT CONNECTED below, or wait for the copy. The status of "
+				"that node shows whether it needs your help.";
+	return true;
+}
+
 bool diagnose_backup_needed(Diagnosis *t)
 {
 	if (!copy_backup_is_needed())

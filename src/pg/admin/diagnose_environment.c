@@ -424,7 +424,7 @@ int diagnose_all(Diagnosis *out)
 	n += diagnose_group(&out[n]);
 	n += diagnose_copy_needed(&out[n]);
 	n += diagnose_isolation(&out[n]);
-	n += diagnose_no_majority(&out[n]);
+	n += diagnose_no_majority(&out[n]) || diagnose_majority_needs_copy(&out[n]);
 	n += diagnose_disk_full(&out[n]);
 	n += diagnose_not_serving(&out[n]);
 	n += diagnose_far_behind(&out[n]);

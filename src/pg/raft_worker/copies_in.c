@@ -522,6 +522,22 @@ static bool sender_is_lost(TimestampTz now)
 									  (int) Min(Max(taken_ms, 2 * SILENCE_MS), COPY_PATIENCE_MS));
 }
 
+/*
+ * While the cluster cannot commit without this node, do not wait that long for a sender whose link
+ * is down if another donor is connected.
+ */
+static bool sender_is_replaceable(TimestampTz now)
+{
+	static TimestampTz needed_at = 0; /* when this was last not the case */
+	int64 taken_ms = TimestampDifferenceMilliseconds(copy_shared->in.began, received_at);
+
+	if (!copy_is_urgent() || rw.transport->ops->connected(rw.transport, last_asked) ||
+		choose_donor(false) == NULL)
+		needed_at = now;
+	return TimestampDifferenceExceeds(Max(needed_at, received_at), now, PAUSE_MIN_MS) &&
+		   TimestampDifferenceMilliseconds(received_at, now) >= taken_ms;
+}
+
 static bool has_missing_entries(void)
 {
 	for (NdGroupId g = 1; g < raft_worker_groups(); g++)
@@ -543,6 +559,12 @@ static void track_transfer(void)
 		return;
 	if (state < COPY_IN_ALL)
 	{
+		if (sender_is_replaceable(now))
+		{
+			pause_ms = PAUSE_MIN_MS;
+			fail_attempt("node %u is no longer connected", last_asked);
+			return;
+		}
 		/* Check whether the sender is still there. Its network may just be slow. */
 		if (TimestampDifferenceExceeds(contact_at, now, SILENCE_MS))
 		{

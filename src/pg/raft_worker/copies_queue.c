@@ -151,11 +151,7 @@ static bool is_voter(void)
 
 bool copy_queue_is_mine(void)
 {
-	uint32 others;
-	uint32 voters;
-
-	return !is_voter() || GetCurrentTimestamp() < permit_until ||
-		   (copy_shared->log_needs_copy && !copy_others_suffice(&others, &voters));
+	return !is_voter() || GetCurrentTimestamp() < permit_until || copy_is_urgent();
 }
 
 void copy_queue_turn(void)

@@ -6,6 +6,7 @@
 #include "changes.h"
 #include "connection_watch.h"
 #include "flow_control.h"
+#include "operate/copy/copy.h"
 #include "progress_watch.h"
 #include "space_watch.h"
 #include "state/commit/voided.h"
@@ -134,6 +135,7 @@ static void report_to_members(void (*send)(Node *, const WireHealth *))
 	flow_control_fill_report(&own);
 	own.catch_up_ms = Max(own.catch_up_ms, progress_watch_result()->wait_ms);
 	own.is_idle = progress_watch_result()->is_idle;
+	own.needs_copy = copy_shared->log_needs_copy;
 	own.unreached_groups = pg_atomic_read_u32(&nodedb_health->replicas.unavailable_group_count);
 	own.disk_us = (uint32) vfs_posix_job_us(rw.vfs);
 	own.ready = pg_atomic_read_u32(&nodedb_shared->caught_up) != 0 &&

@@ -189,6 +189,8 @@ extern void copy_end(CopyProgress *p, CopyStep step);
 extern bool copy_is_wanted(void);
 /* Whether the others form a quorum without this node, which is down during the takeover. */
 extern bool copy_others_suffice(uint32 *others, uint32 *voters);
+/* Whether the cluster cannot commit until this node has a copy. */
+extern bool copy_is_urgent(void);
 /* Returns a group whose rows no other connected node has, or 0. */
 extern NdGroupId copy_last_replica(void);
 /* admin/copies.c: wait for the copy, and raise an error if it cannot be made. */

@@ -30,6 +30,14 @@ bool copy_others_suffice(uint32 *others, uint32 *voters)
 	return *others > *voters / 2;
 }
 
+bool copy_is_urgent(void)
+{
+	uint32 others;
+	uint32 voters;
+
+	return copy_shared->log_needs_copy && !copy_others_suffice(&others, &voters);
+}
+
 /* The copy would replace the only rows of such a group, so the driver would never let it finish. */
 NdGroupId copy_last_replica(void)
 {
