@@ -39,6 +39,52 @@ def a_change_of_a_nested_type_waits_for_row_locks(c):
 
 
 @test
+def a_change_of_a_stored_row_type_waits_only_for_locks_that_it_would_void(c):
+    make(c, "CREATE ROLE leaver; CREATE TYPE gone AS ENUM (); ALTER TYPE gone OWNER TO leaver;"
+         "CREATE ROLE owner; CREATE TYPE lost AS ENUM (); ALTER TYPE lost OWNER TO owner;"
+         "CREATE TABLE root (); CREATE TABLE base (a int, b int, g gone) INHERITS (root);"
+         "CREATE VIEW base_view AS SELECT 1 AS a; CREATE TYPE wrapper AS (v base_view[], l lost);"
+         "CREATE TABLE history (old base, w wrapper);"
+         "INSERT INTO history VALUES ('(1,2,)', ROW(ARRAY['(1)'::base_view], NULL));"
+         "CREATE TABLE keyed (id int PRIMARY KEY, old base);"
+         "INSERT INTO keyed VALUES (1, '(1,2,)');"
+         "CREATE TABLE spot (x int); CREATE TABLE mapped (at spot PRIMARY KEY);"
+         "INSERT INTO mapped VALUES ('(1)')")
+    commands = ("ALTER TABLE base ADD c int", "ALTER TABLE base DROP b",
+                "ALTER TABLE root ADD r int", "ALTER TABLE spot ADD y int",
+                "CREATE OR REPLACE VIEW base_view AS SELECT 1 AS a, 2 AS b")
+    with c.connect(2) as worker, c.connect(1) as migration:
+        worker.execute("BEGIN; TABLE history FOR UPDATE; TABLE mapped FOR UPDATE")
+        migration.execute("SET lock_timeout = 200")
+        for command in *commands, "DROP OWNED BY leaver CASCADE", "DROP OWNED BY owner CASCADE":
+            fails("55P03", migration.execute, command)
+        for table in "history", "mapped":
+            equal(c.execute(3, f"TABLE {table} FOR UPDATE SKIP LOCKED"), [])
+        worker.execute("COMMIT; BEGIN; TABLE keyed FOR UPDATE; TABLE history;"
+                       "INSERT INTO history VALUES (NULL)")
+        migration.execute("SET lock_timeout = '20s'")
+        for command in commands:
+            migration.execute(command)
+        equal(c.execute(3, "TABLE keyed FOR UPDATE SKIP LOCKED"), [])
+        worker.execute("COMMIT")
+
+
+@test
+def a_row_lock_that_waited_for_a_new_column_has_the_new_key(c):
+    make(c, "CREATE TABLE audited (a int); CREATE TABLE audit (old audited);"
+         "INSERT INTO audit VALUES ('(1)')")
+    with c.connect(2) as worker, c.connect(1) as migration:
+        worker.execute("TABLE audit FOR UPDATE")
+        migration.execute("BEGIN; ALTER TABLE audited ADD b int")
+        worker.send("BEGIN; SELECT 1 FROM audit FOR UPDATE")
+        poll("its wait", lambda: local(c, 2, "SELECT (SELECT 1 FROM pg_locks WHERE NOT granted"
+                                       " AND relation = 'audited'::regclass)"))
+        migration.execute("COMMIT")
+        worker.result()
+        equal(c.execute(3, "TABLE audit FOR UPDATE SKIP LOCKED"), [])
+
+
+@test
 def a_change_of_a_type_gives_way_to_a_writer_of_two_tables(c):
     make(c, "CREATE TYPE tone AS ENUM ('a'); CREATE TYPE chord AS (t tone);"
          "CREATE TABLE bass (v chord); CREATE TABLE treble (v chord)")

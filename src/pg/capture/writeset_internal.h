@@ -67,6 +67,8 @@ extern bool value_holds_oids(Oid typid);
 extern bool value_holds_oid_aliases(Oid typid);
 /* An extension's function may leave parts of a C struct uninitialized, so that each node would compute other bytes. */
 extern bool value_may_hold_padding(Oid typid);
+/* Lock the relations whose row types are part of the type in ACCESS SHARE mode, which keeps their columns from changing. */
+extern void value_lock_row_types(const ValueType *type);
 /*
  * Encode a datum in a form that all members read, and return that form. *data points into the datum, into scratch (8 bytes) or into the current
  * memory context. Before all members run 0.7, this needs value_settings_begin().
@@ -233,6 +235,11 @@ extern void keys_update(Relation rel, RelationEntry *entry, RelationInfo *info, 
  * Returns false if no hash expresses the name. Changes of the row then take the relation key.
  */
 extern bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, uint64 *hash);
+/*
+ * That key changes if a row type in it gains or loses a field, which would void a lock on the row.
+ * This makes such a command wait for the transaction. Call it before computing the key.
+ */
+extern void keys_lock_row_types(const RelationInfo *info, const bool *nulls);
 /*
  * A key that every release takes when it changes this version of the row: its identity, or else its
  * image. Returns false if no hash expresses the identity.

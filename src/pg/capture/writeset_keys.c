@@ -187,6 +187,11 @@ bool keys_unique(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls
 	return present;
 }
 
+static bool is_key_column(const RelationInfo *info, const Column *column)
+{
+	return info->has_identity ? column->in_identity : column->in_unique;
+}
+
 static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values, bool *nulls, bool only_key)
 {
 	uint64		hash = nd_checksum("image", 5, entry->hash);
@@ -199,7 +204,7 @@ static uint64 image_hash(RelationEntry *entry, RelationInfo *info, Datum *values
 		Size		len;
 		char		scratch[8];
 
-		if (only_key && !(info->has_identity ? column->in_identity : column->in_unique))
+		if (only_key && !is_key_column(info, column))
 			continue;
 		if (nulls[column->attnum - 1])
 		{
@@ -262,6 +267,18 @@ bool keys_row(Relation rel, RelationEntry *entry, RelationInfo *info, Datum *val
 	if (key != NULL)
 		return keys_unique(rel, key, values, nulls, hash);
 	return !keys_has_unique_value(info, nulls) && keys_version(rel, entry, info, values, nulls, hash);
+}
+
+void keys_lock_row_types(const RelationInfo *info, const bool *nulls)
+{
+	bool		only_key;
+
+	if (info->settings != TEXT_ALL)
+		return;
+	only_key = info->has_identity || keys_has_unique_value(info, nulls);
+	for (const Column *column = info->columns; column < info->columns + info->n_columns; column++)
+		if (!nulls[column->attnum - 1] && (!only_key || is_key_column(info, column)))
+			value_lock_row_types(&column->type);
 }
 
 static bool index_gives(Relation rel, KeyIndex *key, Datum *row_values, bool *row_nulls, uint64 wanted, Datum *values, bool *nulls)

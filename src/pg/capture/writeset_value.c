@@ -24,6 +24,7 @@
 #include "access/transam.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/bytea.h"
@@ -46,7 +47,7 @@ static bool is_oid_alias(Oid typid)
 	return typid == ACLITEMOID || value_objects_catalog_of_type(typid) != NULL;
 }
 
-/* Whether the type, or a part of it, is a base type or an enum that passes the test. */
+/* Whether the type, or a part of it, is a base type, an enum or a row type that passes the test. */
 static bool holds_type(Oid typid, bool (*matches) (Oid typid))
 {
 	Oid			base = getBaseType(typid);
@@ -56,6 +57,9 @@ static bool holds_type(Oid typid, bool (*matches) (Oid typid))
 	switch (get_typtype(base))
 	{
 		case TYPTYPE_COMPOSITE:
+			if (matches(base))
+				return true;
+			else
 			{
 				TupleDesc	desc = lookup_rowtype_tupdesc(base, -1);
 				bool		holds = false;
@@ -99,6 +103,25 @@ static bool is_extension_struct(Oid typid)
 bool value_may_hold_padding(Oid typid)
 {
 	return holds_type(typid, is_extension_struct);
+}
+
+/* Returns false, so that holds_type() visits every part. */
+static bool lock_row_type(Oid typid)
+{
+	Oid			relid = get_typ_typrelid(typid);
+
+	if (relid >= FirstNormalObjectId)
+	{
+		LockRelationOid(relid, AccessShareLock);
+		writeset_relation_lock(relid, AccessShareLock);
+	}
+	return false;
+}
+
+void value_lock_row_types(const ValueType *type)
+{
+	if (type->settings == TEXT_ALL)
+		(void) holds_type(type->base, lock_row_type);
 }
 
 static TextSettings settings_of(Oid typid)

@@ -281,6 +281,7 @@ static bool acquire_row(RowCall *call, ItemPointer tid, LockTupleMode mode, Lock
 						 .policy = policy,
 						 .tid = tid};
 
+	keys_lock_row_types(call->info, call->nulls);
 	if (!keys_row(call->rel, call->entry, call->info, call->values, call->nulls, &wanted.spec.key))
 		wanted.spec.key = keys_key_image(call->entry, call->info, call->values, call->nulls);
 	remember_row(call->rel, tid, mode);
