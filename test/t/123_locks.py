@@ -390,6 +390,21 @@ def a_duplicate_fails_without_waiting_for_the_other_values(c):
 
 
 @test
+def an_insert_waits_for_an_update_of_its_key_that_waits_for_the_new_key(c):
+    make_counters(c, "rekeyed")
+    for node, end, expected in ((2, "COMMIT", ("23505", "23505")), (2, "ROLLBACK", ("ok", "ok")),
+                                (1, "ROLLBACK", ("ok", "ok"))):
+        c.execute(1, "DELETE FROM rekeyed WHERE id > 3")
+        with Sessions(c) as s:
+            holder = s.on(3, "BEGIN; INSERT INTO rekeyed VALUES (9)")
+            updater, inserter = s.on(2), s.on(node)
+            updater.wait_for(holder, "UPDATE rekeyed SET id = 9 WHERE id = 1")
+            inserter.wait_for(updater, "INSERT INTO rekeyed VALUES (1)")
+            holder.run(end)
+            equal((updater.outcome(), inserter.outcome()), expected, f"node {node}, {end}")
+
+
+@test
 def a_writer_passes_several_share_requests(c):
     make_counters(c, "popular")
     share = "LOCK popular IN SHARE MODE; COMMIT"

@@ -5,7 +5,8 @@
  * each unique value that it adds or removes, as an insertion on one server would wait for those.
  *
  * Invariants:
- * 1. The cluster lock comes before heap's lock, so a waiting backend never blocks the applier.
+ * 1. The cluster lock comes before heap's lock, so a waiting backend never blocks the applier. For
+ *    a unique value, that is the index entry.
  * 2. A lock is provisional until heap has locked or changed the row. Otherwise it is released, so
  *    the transaction ends up with cluster locks on exactly what heap has locked.
  * 3. Provisional locks are the newest in the transaction's list: the row's, then those of values.
@@ -71,6 +72,7 @@ typedef struct RowCall
 	bool current;		  /* no committed transaction, nor this one, has replaced that version */
 	bool duplicate_fails; /* with 23505; not in an update, whose new row can still change */
 	List *added_to;		  /* if so, the OIDs of the indexes whose new values are locked */
+	List **postponed;	  /* unless NULL, it gets the new values' locks, which are not taken yet */
 } RowCall;
 
 static MemoryContext scratch;
@@ -361,6 +363,15 @@ static void lock_new_value(const RowCall *call, Oid index, const LockSpec *spec,
 {
 	ListCell *cell;
 
+	if (call->postponed != NULL)
+	{
+		MemoryContext before = MemoryContextSwitchTo(call->caller);
+
+		*call->postponed =
+			lappend(*call->postponed, memcpy(palloc(sizeof(*spec)), spec, sizeof(*spec)));
+		MemoryContextSwitchTo(before);
+		return;
+	}
 	if (call->added_to != NIL && acquire_value(call->rel, call->entry->group, spec, LockWaitError))
 		return;
 	foreach (cell, call->added_to)
@@ -588,23 +599,38 @@ static bool changes_key(const RowCall *call, TupleTableSlot *next)
 	return false;
 }
 
-void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
+List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
 {
 	RowCall call;
+	List *new_values = NIL;
 	bool keys_change;
 
 	if (!needs_locks(rel))
 	{
 		row_locks_settle();
-		return;
+		return NIL;
 	}
 	slot_getallattrs(row);
 	begin_call(&call, rel);
+	/* A branch inserts the index entries together with the row. */
+	if (!row_storage_is_remote(rel))
+		call.postponed = &new_values;
 	read_version(&call, tid);
 	keys_change = call.values != NULL && changes_key(&call, row);
 	if (lock_if_current(&call, tid, keys_change ? LockTupleExclusive : LockTupleNoKeyExclusive))
 		lock_values(&call, row, keys_change);
 	end_call(&call);
+	return new_values;
+}
+
+void row_locks_after_update(Relation rel, TM_Result result, List *new_values)
+{
+	ListCell *cell;
+
+	foreach (cell, result == TM_Ok ? new_values : NIL)
+		lock_value(rel, writeset_group(RelationGetRelid(rel)), lfirst(cell));
+	list_free_deep(new_values);
+	row_locks_after(result);
 }
 
 void row_locks_before_delete(Relation rel, ItemPointer tid)

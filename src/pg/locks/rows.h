@@ -13,7 +13,13 @@
 
 /* If `duplicate_fails`, it may raise the 23505 that would follow the insertion. */
 extern void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_fails);
-extern void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row);
+/*
+ * As on one server, an update waits for its new unique values only after heap has replaced the row,
+ * so that this node's insertions of the old values wait too. The first function returns those locks,
+ * and the second one takes them. It replaces row_locks_after().
+ */
+extern List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row);
+extern void row_locks_after_update(Relation rel, TM_Result result, List *new_values);
 extern void row_locks_before_delete(Relation rel, ItemPointer tid);
 /* For exactly this version. Returns false if it is busy and the policy forbids waiting. */
 extern bool row_locks_before_lock(Relation rel, ItemPointer tid, LockTupleMode mode,

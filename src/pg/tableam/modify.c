@@ -189,13 +189,12 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 {
 	bool		captures = captures_new_version(rel);
 	ItemPointerData old_tid = *otid;	/* the caller's pointer may be the slot's own, which heap moves to the new version */
+	List	   *new_values = captures ? row_locks_before_update(rel, otid, slot) : NIL;
 	TM_Result	result;
 
-	if (captures)
-		row_locks_before_update(rel, otid, slot);
 	result = row_storage_of(rel)->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
 	if (captures)
-		row_locks_after(result);
+		row_locks_after_update(rel, result, new_values);
 	if (result == TM_Ok)
 		direct_heap_note(rel, 1);
 	if (captures && result == TM_Ok)
