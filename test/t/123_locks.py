@@ -87,6 +87,24 @@ def weak_nowait_fails_only_while_the_holder_is_open(c):
 
 
 @test
+def weak_nowait_does_not_pass_a_request_that_waits_for_a_strong_lock(c):
+    make_counters(c, "lined")
+    request = "LOCK lined IN ROW SHARE MODE NOWAIT"
+    for node in 1, 2:
+        with Sessions(c) as s:
+            reader = s.on(3, "BEGIN; LOCK lined IN ROW SHARE MODE")
+            holder = s.on(2, "BEGIN; LOCK lined IN SHARE ROW EXCLUSIVE MODE")
+            waiter, other = s.on(2, "BEGIN"), s.on(node)
+            waiter.wait_for(holder, "LOCK lined IN EXCLUSIVE MODE")
+            fails("55P03", other.run, "BEGIN; " + request)
+            other.run("ROLLBACK; BEGIN; LOCK lined IN ACCESS SHARE MODE NOWAIT; COMMIT")
+            reader.run(request)
+            waiter.connection.cancel()
+            equal(waiter.outcome(), "57014")
+            other.run("BEGIN; " + request)
+
+
+@test
 def hot_rows_in_two_groups_need_no_retry(c):
     make_counters(c, "left_side")
     make_counters(c, "right_side", group=2)

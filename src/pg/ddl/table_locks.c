@@ -643,7 +643,16 @@ static bool lock_named_table(const LockStmt *stmt, RangeVar *name)
 	return OidIsValid(relid) && lock_parts(&(ViewLocking){stmt}, relid, name->inh);
 }
 
-static void await_ended_holders(const LockStmt *stmt, RangeVar *name)
+/* A holder passes the queue, and PostgreSQL reports a missing privilege first. */
+static void refuse_to_pass_waiter(const LockStmt *stmt, Oid named, Oid relid)
+{
+	if (table_locks_local_mode(relid) == NoLock && table_locks_has_waiter(relid, stmt->mode) &&
+		may_lock(named, GetUserId()))
+		ereport(ERROR, (errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+						errmsg("could not obtain lock on relation \"%s\"", get_rel_name(relid))));
+}
+
+static void prepare_weak_nowait(const LockStmt *stmt, RangeVar *name)
 {
 	Oid relid = RangeVarGetRelid(name, NoLock, true);
 	ListCell *cell;
@@ -655,7 +664,10 @@ static void await_ended_holders(const LockStmt *stmt, RangeVar *name)
 		table_locks_await_ended(InvalidOid, stmt->mode);
 	else
 		foreach (cell, name->inh ? find_all_inheritors(relid, NoLock, NULL) : list_make1_oid(relid))
+		{
 			table_locks_await_ended(lfirst_oid(cell), stmt->mode);
+			refuse_to_pass_waiter(stmt, relid, lfirst_oid(cell));
+		}
 }
 
 void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel)
@@ -669,7 +681,7 @@ void ddl_lock_named_tables(const LockStmt *stmt, bool toplevel)
 		RangeVar *name = lfirst_node(RangeVar, cell);
 
 		if (!needs_all_nodes(stmt) && stmt->nowait)
-			await_ended_holders(stmt, name);
+			prepare_weak_nowait(stmt, name);
 		else if (needs_all_nodes(stmt) && !lock_named_table(stmt, name))
 			return;
 	}

@@ -9,13 +9,14 @@
  * 1. The leader answers a NOWAIT request only after it has released the locks of every acknowledged
  *    commit, and its messages arrive in order. So once there is any answer, the visits of ended
  *    transactions are marked as left on this node.
- * 2. Nothing is sent unless the applier serves a conflicting request of another node.
+ * 2. Nothing is sent unless this node knows of a conflicting request.
  */
 #include "ended.h"
 
 #include "acquire.h"
 #include "events.h"
 
+#include "capture/writeset.h"
 #include "state/member/databases.h"
 #include "shmem.h"
 #include "util/latch_sleep.h"
@@ -23,6 +24,7 @@
 #include "wait.h"
 
 #include "miscadmin.h"
+#include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
 #define POLL_MS 1
@@ -74,6 +76,34 @@ static bool is_in_the_way(const SharedVisit *visit, Oid relid, LOCKMODE mode)
 		   visit->note.database == databases_current_id() && OidIsValid(visit->relid) &&
 		   (visit->relid == relid || !OidIsValid(relid)) &&
 		   DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), mode);
+}
+
+static bool is_queued_for(uint32 position, SharedVisit *visit, uint64 table, LOCKMODE mode)
+{
+	return lock_shared_visit(position, visit) && visit->state == VISIT_INACTIVE &&
+		   visit->spec.table == table &&
+		   DoLockModesConflict(lock_shared_table_mode(visit->spec.mode), mode);
+}
+
+bool table_locks_has_waiter(Oid relid, LOCKMODE mode)
+{
+	SharedVisit visit;
+	char *name = get_rel_name(relid);
+	char *schema = get_namespace_name(get_rel_namespace(relid));
+	uint64 table;
+
+	if (lock_owner_policy() == LOCK_POLICY_NONE || name == NULL || schema == NULL)
+		return false;
+	table = writeset_relation_hash(schema, name);
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+	{
+		if (!is_queued_for(i, &visit, table, mode))
+			continue;
+		ask_leader(&visit, mode);
+		if (is_queued_for(i, &visit, table, mode))
+			return true;
+	}
+	return false;
 }
 
 void table_locks_await_ended(Oid relid, LOCKMODE mode)
