@@ -7,7 +7,8 @@ has what they lack: nodedb.locks, load, several groups, large transactions and t
 import itertools
 
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
-from lock_sessions import SECONDS, Load, Sessions, check_bulk_removal, check_range_removal
+from lock_sessions import (SECONDS, Load, Sessions, check_bulk_removal, check_deferred_removal,
+                           check_range_removal)
 from scenario import release, stopped
 from workers import paused
 
@@ -420,6 +421,19 @@ def an_insert_waits_for_an_update_of_its_key_that_waits_for_the_new_key(c):
             inserter.wait_for(updater, "INSERT INTO rekeyed VALUES (1)")
             holder.run(end)
             equal((updater.outcome(), inserter.outcome()), expected, f"node {node}, {end}")
+
+
+@test
+def a_deferred_duplicate_can_be_removed_on_another_node(c):
+    check_deferred_removal(c, "seats", 1, 2)
+    check_deferred_removal(c, "keyless_seats", 2, 3, "ALTER TABLE %s DROP CONSTRAINT"
+                           " keyless_seats_pkey")
+
+
+@test
+def a_deferred_duplicate_of_a_global_key_can_be_removed_on_another_node(c):
+    check_deferred_removal(c, "shared_seats", 1, 2,
+                           "SELECT nodedb.create_distributed_table('%s', 'id', 4)")
 
 
 @test

@@ -6,7 +6,8 @@ order two transactions shows as 40001.
 """
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
-from lock_sessions import Load, Sessions, check_bulk_removal, check_range_removal
+from lock_sessions import (Load, Sessions, check_bulk_removal, check_deferred_removal,
+                           check_range_removal)
 from scenario import release, stop_applier
 from unprepared import unprepared
 
@@ -75,6 +76,14 @@ def do_nothing_waits_for_a_deletion_under_an_exclusion_constraint(c):
     make_counters(c, "booked")
     for nodes in (2, REMOTE), (REMOTE, 2):
         check_range_removal(c, "booked", *nodes)
+
+
+@test
+def a_deferred_duplicate_can_be_removed_on_any_node(c):
+    make_counters(c, "unused")
+    for remover, inserter in (2, REMOTE), (REMOTE, 1), (REMOTE, REMOTE):
+        check_deferred_removal(c, f"seats{remover}{inserter}", remover, inserter,
+                               f"SELECT nodedb.place_table('%s', {GROUP})")
 
 
 @test

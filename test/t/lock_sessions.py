@@ -92,6 +92,33 @@ def check_bulk_removal(c, table, remover_node, inserter_node):
                   expected, f"{removal}, {insertion}, {end}")
 
 
+def check_deferred_removal(c, table, remover_node, inserter_node, placement=None):
+    """Only the check of a deferred constraint waits for the removal of a duplicate."""
+    c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int UNIQUE INITIALLY DEFERRED)")
+    if placement:
+        c.execute(1, placement % table)
+    insert = f"INSERT INTO {table} VALUES (2, 5)"
+    for removal in f"DELETE FROM {table} WHERE id = 1", f"UPDATE {table} SET n = 6 WHERE id = 1":
+        for first, end, expected in (("insert", None, "ok"), ("insert", "COMMIT", "ok"),
+                                     ("insert", "ROLLBACK", "23505"), ("remove", "COMMIT", "ok")):
+            c.execute(1, f"DELETE FROM {table}; INSERT INTO {table} VALUES (1, 5)")
+            with Sessions(c) as s:
+                inserter, remover = (s.on(node, "SET lock_timeout = '10s'; BEGIN")
+                                     for node in (inserter_node, remover_node))
+                steps = [(inserter, insert), (remover, removal)]
+                for session, sql in steps if first == "insert" else reversed(steps):
+                    session.run(sql)
+                if end:
+                    inserter.wait_for(remover, "COMMIT")
+                    remover.run(end)
+                else:
+                    remover.run("COMMIT")
+                    inserter.connection.send("COMMIT")
+                equal(inserter.outcome(), expected, f"{removal}, {first} first, {end}")
+            equal(c.execute(3, f"SELECT id FROM {table} WHERE n = 5"),
+                  [("2" if expected == "ok" else "1",)])
+
+
 def check_range_removal(c, table, remover_node, inserter_node):
     """The table has the columns `id` and `n`, and gets a constraint that has no value locks."""
     insert = f"INSERT INTO {table} VALUES (0, 220) ON CONFLICT DO NOTHING"

@@ -215,6 +215,8 @@ typedef struct RelationEntry
 
 extern RelationEntry *relation_entry(Oid relid);		/* with the hash */
 extern RelationEntry *relation_entry_full(Relation rel);	/* with info as well */
+/* The unique index with this OID, or NULL if there is none or no hash expresses its values. */
+extern KeyIndex *relation_find_key_index(Relation rel, Oid index);
 extern void relation_each_entry(void (*visit) (RelationEntry *entry));
 /* End of the transaction: free what was replaced meanwhile. */
 extern void relation_sweep(void);

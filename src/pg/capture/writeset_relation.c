@@ -521,3 +521,13 @@ RelationEntry *relation_entry_full(Relation rel)
 	}
 	return entry;
 }
+
+KeyIndex *relation_find_key_index(Relation rel, Oid index)
+{
+	const RelationInfo *info = relation_entry_full(rel)->info;
+
+	for (int i = 0; i < info->n_uniques; i++)
+		if (info->uniques[i]->indexoid == index)
+			return info->uniques[i];
+	return info->identity != NULL && info->identity->indexoid == index ? info->identity : NULL;
+}

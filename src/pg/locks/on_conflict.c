@@ -45,19 +45,10 @@ void on_conflict_note_plan(const PlannedStmt *plan)
 		note_action(lfirst(cell));
 }
 
-static KeyIndex *find_key_index(Relation rel, Oid index)
-{
-	const RelationInfo *info = relation_entry_full(rel)->info;
-
-	for (int i = 0; i < info->n_uniques; i++)
-		if (info->uniques[i]->indexoid == index)
-			return info->uniques[i];
-	return info->identity != NULL && info->identity->indexoid == index ? info->identity : NULL;
-}
-
 static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 {
-	KeyIndex *index = find_key_index(scan->heapRelation, RelationGetRelid(scan->indexRelation));
+	KeyIndex *index =
+		relation_find_key_index(scan->heapRelation, RelationGetRelid(scan->indexRelation));
 	Datum values[INDEX_MAX_KEYS];
 	bool nulls[INDEX_MAX_KEYS];
 	uint64 value;

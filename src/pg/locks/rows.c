@@ -3,6 +3,7 @@
  *
  * A row is locked by its certification key, in the mode that heap will use. A change also locks
  * each unique value that it adds or removes, as an insertion on one server would wait for those.
+ * Under a deferrable constraint only the check waits for a removal, which has a key of its own.
  *
  * Invariants:
  * 1. The cluster lock comes before heap's lock, so a waiting backend never blocks the applier. For
@@ -30,18 +31,22 @@
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/write_queue.h"
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
+#include "util/process_mode.h"
 
 #include "access/heapam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "commands/trigger.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
 #include "tcop/pquery.h"
 #include "utils/datum.h"
+#include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -391,12 +396,22 @@ static bool is_locked_globally(Relation rel, const KeyIndex *index)
 	return false;
 }
 
+/*
+ * A transaction with a duplicate under a deferrable constraint must not keep another one from
+ * removing the older row. The checks of release 0.6 do not wait for that key.
+ */
+static uint64 removal_key(const KeyIndex *index, uint64 value)
+{
+	return index->deferrable && cluster_runs_0_7() ? ~value : value;
+}
+
 static void lock_unique_values(RowCall *call, KeyIndex *index, TupleTableSlot *next)
 {
 	LockSpec old = {.table = call->entry->hash, .mode = LOCKS_VALUE};
 	LockSpec new = old;
 	bool had;
 	bool has;
+	bool keeps;
 
 	if (is_locked_globally(call->rel, index))
 		return;
@@ -408,14 +423,17 @@ static void lock_unique_values(RowCall *call, KeyIndex *index, TupleTableSlot *n
 												  &old.key) == OLD_VALUE_HASHED;
 	has =
 		next != NULL && keys_unique(call->rel, index, next->tts_values, next->tts_isnull, &new.key);
+	keeps = had && has && old.key == new.key;
 	/* Another transaction can have a duplicate for now, which the applier would wait for. */
-	if (had && has && old.key == new.key && !index->deferrable)
+	if (keeps && !index->deferrable)
 		return;
+	if (had && !keeps)
+		old.key = removal_key(index, old.key);
 	if (had)
 		lock_value(call->rel, call->entry->group, &old);
-	if (had && (!has || old.key != new.key))
+	if (had && !keeps)
 		removals_announce(call->rel);
-	if (has && (!had || old.key != new.key))
+	if (has && !keeps)
 		await_bulk_removal(call, index, next);
 	if (has)
 		lock_new_value(call, index->indexoid, &new, next);
@@ -448,7 +466,7 @@ static void lock_global_values(const RowCall *call, const ShardKey *part, TupleT
 		return;
 	if (call->values != NULL && old_values_hash(call->rel, part->index, call->values, call->nulls,
 												&value) == OLD_VALUE_HASHED)
-		lock_global_value(call->rel, part->key->table_hash, value);
+		lock_global_value(call->rel, part->key->table_hash, removal_key(part->index, value));
 	if (call->values != NULL)
 		removals_announce(call->rel);
 	await_bulk_removal(call, part->index, next);
@@ -562,6 +580,53 @@ void row_locks_value_found(void)
 {
 	if (provisional.searches_value)
 		release_values();
+}
+
+/* ---- checks of deferrable constraints ---- */
+
+static void await_removal(NdGroupId group, LockSpec value)
+{
+	if (lock_owner_policy() != LOCK_POLICY_WAIT)
+		return;
+	value.key = ~value.key;
+	cancel_prefetch();
+	lock_waiting_note_row(&value);
+	lock_acquire_briefly(&(LockWanted){.group = group, .spec = value});
+}
+
+static void await_removal_of_duplicate(Relation rel, Oid index_oid, TupleTableSlot *row)
+{
+	KeyIndex *index = relation_find_key_index(rel, index_oid);
+	RowCall call;
+	uint64 value;
+
+	if (index == NULL)
+		return;
+	slot_getallattrs(row);
+	begin_call(&call, rel);
+	await_bulk_removal(&call, index, row);
+	if (keys_unique(rel, index, row->tts_values, row->tts_isnull, &value))
+		await_removal(call.entry->group,
+					  (LockSpec){.table = call.entry->hash, .key = value, .mode = LOCKS_VALUE});
+	end_call(&call);
+}
+
+Datum row_locks_recheck_unique(PG_FUNCTION_ARGS)
+{
+	const TriggerData *event = (TriggerData *) fcinfo->context;
+
+	if (CALLED_AS_TRIGGER(fcinfo) && OidIsValid(event->tg_trigger->tgconstrindid) &&
+		!apply_active && nodedb_is_distributed(event->tg_relation) &&
+		needs_locks(event->tg_relation))
+		await_removal_of_duplicate(event->tg_relation, event->tg_trigger->tgconstrindid,
+								   TRIGGER_FIRED_BY_UPDATE(event->tg_event) ? event->tg_newslot
+																			: event->tg_trigslot);
+	return unique_key_recheck(fcinfo);
+}
+
+void row_locks_before_global_recheck(uint64 table_hash, uint64 value)
+{
+	await_removal(PLACEMENT_DEFAULT, global_spec(table_hash, value));
 }
 
 /* ---- changes ---- */

@@ -40,6 +40,13 @@ extern void row_locks_before_range_search(Relation rel, Relation index, const Da
 extern void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value);
 extern void row_locks_value_found(void);
 
+/*
+ * The check of a deferrable constraint waits for the transactions that remove the duplicate. The
+ * first function replaces the trigger unique_key_recheck(), and the second one is for global keys.
+ */
+extern Datum row_locks_recheck_unique(PG_FUNCTION_ARGS);
+extern void row_locks_before_global_recheck(uint64 table_hash, uint64 value);
+
 /* If the statement names one row by its key, asks for the row's lock ahead of the read round. */
 extern void row_locks_prefetch(QueryDesc *query);
 /*

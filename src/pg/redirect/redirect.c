@@ -14,6 +14,7 @@
 #include "ddl/global_index.h"
 #include "hooks.h"
 #include "jobs/origins.h"
+#include "locks/rows.h"
 #include "nodedb.h"
 #include "notify/capture.h"
 #include "scale/keys/handover.h"
@@ -259,6 +260,7 @@ void redirect_init(void)
 	(void) addresses_replace_builtin(F_RI_FKEY_CHECK_INS, moved_rows_check_insert);
 	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_DEL, handover_no_action);
 	(void) addresses_replace_builtin(F_RI_FKEY_NOACTION_UPD, handover_no_action);
+	(void) addresses_replace_builtin(F_UNIQUE_KEY_RECHECK, row_locks_recheck_unique);
 	(void) addresses_replace_builtin(F_BTHANDLER, global_index_btree_handler);
 	addresses_replace_symbol((void *) Async_Notify, (void *) notify_send);
 	addresses_replace_symbol((void *) pg_notify, (void *) notify_call);

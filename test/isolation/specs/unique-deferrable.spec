@@ -1,7 +1,7 @@
 # Deferrable unique values: two rows may hold one value until the check at the end of the
-# transaction. A statement waits for another transaction's value at once, whereas PostgreSQL waits
-# in the check; the outcome is the same. Without cluster locks the second to commit gets 40001. Two
-# unrelated swaps both commit.
+# transaction. A statement waits for another transaction's new value at once, whereas PostgreSQL
+# waits in the check; the outcome is the same. Without cluster locks the second to commit gets
+# 40001. Two unrelated swaps both commit.
 setup {
 	CREATE TABLE place (id int PRIMARY KEY, pos int NOT NULL, CONSTRAINT pos UNIQUE (pos) DEFERRABLE INITIALLY DEFERRED);
 	INSERT INTO place SELECT g, g FROM generate_series(1, 6) g;
@@ -35,8 +35,9 @@ lockless b1 b2 swap12 swap23 c2 c1 look
 permutation b1 b2 to9 twoto9 c1 c2 look
 lockless b1 b2 to9 twoto9 c1 c2 look
 lockless b1 b2 to9 twoto9 c2 c1 look
-# a value that the other gives up: the statement waits for it; without locks the check gives 23505
+# a value that the other gives up: the check waits for it; without locks the check gives 23505
 permutation b1 b2 to9 onto1 c1 c2 look
+permutation b1 b2 to9 onto1 c2 c1 look
 lockless b1 b2 to9 onto1 c2 c1 look
 permutation b1 to9 onto1 c1 onto1 look
 lockless b1 to9 onto1 c1 onto1 look

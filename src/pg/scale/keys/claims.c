@@ -24,6 +24,7 @@
 #include "capture/readset.h"
 #include "locks/acquire.h"
 #include "locks/removals.h"
+#include "locks/rows.h"
 #include "placement.h"
 #include "shard_tree.h"
 #include "scale/remote/insert_batch.h"
@@ -315,6 +316,21 @@ static void await_bulk_removals(const KeySearch *search)
 		(void) removals_await_in_shard(lfirst_oid(cell));
 }
 
+static void await_deferrable_removals(const Batch *batch)
+{
+	ListCell *cell;
+
+	foreach (cell, batch->items)
+	{
+		const BatchItem *item = lfirst(cell);
+		const GlobalKey *key = item->search->key;
+
+		if (item->search->hits[item->number].count >= 2 && key->is_deferrable &&
+			(batch->time == CHECK_ALL || !key_timing_is_deferred(key)))
+			row_locks_before_global_recheck(item->claim.table_hash, item->claim.hash);
+	}
+}
+
 /* Of several lines with one value, PostgreSQL would keep the first. */
 static uint64 find_rejected_line(const Claim *failed, uint64 from)
 {
@@ -344,6 +360,7 @@ static void check_batch(const Batch *batch, uint64 required)
 		return;
 	foreach (cell, batch->searches)
 		await_bulk_removals(lfirst(cell));
+	await_deferrable_removals(batch);
 	/* Without its lock, the other row may be one whose removal the client already knows of. */
 	read_know(PLACEMENT_DEFAULT);
 	first = search_batch(batch, commit_base(PLACEMENT_DEFAULT));
