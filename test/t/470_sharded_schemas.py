@@ -486,6 +486,29 @@ def the_distribution_column_can_be_given_its_own_type(c):
 
 
 @test
+def retyping_the_distribution_column_respects_its_users_and_event_triggers(c):
+    retype = "ALTER TABLE tag ALTER t TYPE int"
+    with schema(c, "depended", """
+            CREATE TABLE tag (t int DEFAULT 1, n int); CREATE TABLE seen (command text);
+            CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN
+                INSERT INTO seen SELECT command_tag || object_identity
+                FROM pg_event_trigger_ddl_commands(); END$$""") as p:
+        p.shard("tag")
+        for user in ("CREATE VIEW v AS SELECT t FROM tag", "CREATE POLICY p ON tag USING (t = 1)",
+                     "CREATE FUNCTION f() RETURNS int RETURN (SELECT max(t) FROM tag)",
+                     "CREATE TRIGGER g BEFORE UPDATE OF t ON tag FOR EACH ROW"
+                     " EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+                     "ALTER TABLE tag ADD g int GENERATED ALWAYS AS (t + 1) STORED",
+                     "CREATE TABLE nested (r tag)"):
+            p.fail("0A000", f"{user}; {retype}")
+        p.run("CREATE VIEW v AS TABLE tag",
+              retype + ", DROP n CASCADE, ADD g int GENERATED ALWAYS AS (t + 1) STORED",
+              "ALTER TABLE tag DROP g",
+              "BEGIN; CREATE EVENT TRIGGER note ON ddl_command_end EXECUTE FUNCTION note()",
+              retype, "ALTER TABLE tag SET (fillfactor = 50)", "TABLE seen", "ROLLBACK")
+
+
+@test
 def min_and_max_can_share_a_subquery(c):
     """If min() and max() choose different forms of a subquery, PostgreSQL discards both."""
     with schema(c, "lost", "CREATE TABLE item (t int, id int PRIMARY KEY, k int UNIQUE, v int);"

@@ -10,6 +10,7 @@
 
 #include "arrays/enum_key.h"
 #include "catalog_view.h"
+#include "column_users.h"
 #include "ddl/hidden_keys.h"
 #include "ddl/results.h"
 #include "shard_tree.h"
@@ -300,10 +301,22 @@ static bool repeats_distribution_type(const AlterTableStmt *stmt, const AlterTab
 	return true;
 }
 
+/* Event triggers report no ALTER TABLE without subcommands. This one needs only a weak lock. */
+static AlterTableCmd *make_idle_subcommand(void)
+{
+	AlterTableCmd *cmd = makeNode(AlterTableCmd);
+
+	cmd->subtype = AT_ResetRelOptions;
+	cmd->def = (Node *) list_make1(makeDefElem("fillfactor", NULL, -1));
+	return cmd;
+}
+
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 {
 	AlterTableStmt rest = *stmt;
 	List *for_shards = NIL;
+	List *retyped = NIL;
+	List *users;
 	bool has_shards = is_sharded(RangeVarGetRelid(stmt->relation, NoLock, true));
 	LOCKMODE mode;
 	Oid relid;
@@ -315,7 +328,10 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 		AlterTableCmd *cmd = lfirst(cell);
 
 		if (repeats_distribution_type(stmt, cmd))
+		{
+			retyped = lappend(retyped, cmd->name);
 			continue;
+		}
 		if (!has_shards)
 		{
 			rest.cmds = lappend(rest.cmds, cmd);
@@ -333,8 +349,15 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 	}
 	if (for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds))
 		return false;
+	if (rest.cmds == NIL)
+		rest.cmds = list_make1(make_idle_subcommand());
 	mode = AlterTableGetLockLevel(stmt->cmds);
+	/* A replay must not fail because of a node-local object. */
+	users = column_users_list(RangeVarGetRelid(stmt->relation, NoLock, true),
+							  apply_active ? NIL : retyped);
 	relid = run_rest(call, stmt, &rest);
+	if (retyped != NIL && !apply_active && OidIsValid(relid))
+		column_users_refuse_retyping(relid, users);
 	foreach (cell, is_sharded(relid) ? for_shards : NIL)
 		alter_shards(call, relid, lfirst(cell), mode);
 	return true;
