@@ -509,6 +509,24 @@ def retyping_the_distribution_column_respects_its_users_and_event_triggers(c):
 
 
 @test
+def alter_table_refuses_a_table_whose_shards_are_in_use(c):
+    with schema(c, "in_use", """
+            CREATE TABLE firm (t int PRIMARY KEY); INSERT INTO firm VALUES (1), (3), (4);
+            CREATE TABLE item (t int NOT NULL,
+                CONSTRAINT owned FOREIGN KEY (t) REFERENCES firm INITIALLY DEFERRED)""") as p:
+        p.shard("firm", "item")
+        for t, change in itertools.product(TENANTS, (
+                "ALTER t TYPE int", "ALTER t SET NOT NULL", "DISABLE TRIGGER ALL", "ADD n int",
+                "ALTER CONSTRAINT owned NOT DEFERRABLE", "ADD UNIQUE (t)", "OWNER TO keeper")):
+            p.fail("55006", f"INSERT INTO item VALUES ({t}); ALTER TABLE item {change}",
+                   f"DECLARE k CURSOR FOR SELECT FROM item WHERE t = {t};"
+                   f" ALTER TABLE item {change}")
+        p.fail("55006", "DELETE FROM firm WHERE t = 4; ALTER TABLE item DROP CONSTRAINT owned")
+        p.run("INSERT INTO item VALUES (1), (3); SET CONSTRAINTS ALL IMMEDIATE;"
+              " ALTER TABLE item DISABLE TRIGGER ALL")
+
+
+@test
 def min_and_max_can_share_a_subquery(c):
     """If min() and max() choose different forms of a subquery, PostgreSQL discards both."""
     with schema(c, "lost", "CREATE TABLE item (t int, id int PRIMARY KEY, k int UNIQUE, v int);"

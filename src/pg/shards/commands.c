@@ -13,6 +13,7 @@
 #include "column_users.h"
 #include "ddl/hidden_keys.h"
 #include "ddl/results.h"
+#include "locks/tables.h"
 #include "shard_tree.h"
 #include "shards.h"
 #include "util/catalog_scan.h"
@@ -309,6 +310,52 @@ static AlterTableCmd *make_idle_subcommand(void)
 	cmd->subtype = AT_ResetRelOptions;
 	cmd->def = (Node *) list_make1(makeDefElem("fillfactor", NULL, -1));
 	return cmd;
+}
+
+/* A query or a pending trigger event of this transaction implies a lock on its shard. */
+static void check_shards_not_in_use(Oid relid)
+{
+	ListCell *cell;
+
+	foreach (cell, is_sharded(relid) ? find_inheritance_children(relid, NoLock) : NIL)
+	{
+		Relation shard;
+		bool is_open;
+
+		if (table_locks_local_mode(lfirst_oid(cell)) == NoLock)
+			continue;
+		shard = table_open(lfirst_oid(cell), NoLock);
+		is_open = shard->rd_refcnt > 1;
+		table_close(shard, NoLock);
+		if (is_open || AfterTriggerPendingOnRel(lfirst_oid(cell)))
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE),
+							errmsg("cannot ALTER TABLE \"%s\" because %s", get_rel_name(relid),
+								   is_open ? "it is being used by active queries in this session"
+										   : "it has pending trigger events")));
+	}
+}
+
+/* PostgreSQL checks only the partitions that a subcommand reaches, and names those. */
+static void check_not_in_use(const AlterTableStmt *stmt)
+{
+	Oid relid = RangeVarGetRelid(stmt->relation, NoLock, true);
+	FormData_pg_class form;
+	ListCell *cell;
+
+	if (!nodedb_pg_class(relid, &form) || !has_privs_of_role(GetUserId(), form.relowner))
+		return;
+	check_shards_not_in_use(relid);
+	foreach (cell, stmt->cmds)
+	{
+		const AlterTableCmd *cmd = lfirst(cell);
+		Oid dropped = cmd->subtype == AT_DropConstraint
+						  ? get_relation_constraint_oid(relid, cmd->name, true)
+						  : InvalidOid;
+
+		if (OidIsValid(dropped))
+			check_shards_not_in_use(GetSysCacheOid1(CONSTROID, Anum_pg_constraint_confrelid,
+													ObjectIdGetDatum(dropped)));
+	}
 }
 
 static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
@@ -668,7 +715,10 @@ void shard_commands_utility(UtilityCall *call)
 		!((CreateTrigStmt *) stmt)->row)
 		check_replaced_trigger((CreateTrigStmt *) stmt);
 	if (!apply_active && IsA(stmt, AlterTableStmt))
+	{
+		check_not_in_use((AlterTableStmt *) stmt);
 		check_new_defaults((AlterTableStmt *) stmt);
+	}
 	hidden_keys_free_names(stmt);
 	if (IsA(stmt, AlterTableStmt) && ((AlterTableStmt *) stmt)->objtype == OBJECT_INDEX)
 		is_done =
