@@ -527,6 +527,20 @@ def alter_table_refuses_a_table_whose_shards_are_in_use(c):
 
 
 @test
+def one_command_adds_a_column_with_not_null_and_an_identity(c):
+    identity = "ALTER {0} ADD GENERATED ALWAYS AS IDENTITY"
+    add = "ALTER TABLE item ADD {0} int {1}, ALTER {0} SET NOT NULL, " + identity
+    with schema(c, "numbered", "CREATE TABLE item (t int)") as p:
+        p.shard("item")
+        p.fail("55000", "ALTER TABLE item ADD k int, " + identity.format("k"))
+        p.run(add.format("k", ""), add.format("m", "NULL"),
+              "INSERT INTO item VALUES (1), (3)", "TABLE item")
+        p.fail("23502", add.format("n", ""),
+               "INSERT INTO item OVERRIDING SYSTEM VALUE VALUES (3, NULL, 1)")
+    same_schema(c)
+
+
+@test
 def min_and_max_can_share_a_subquery(c):
     """If min() and max() choose different forms of a subquery, PostgreSQL discards both."""
     with schema(c, "lost", "CREATE TABLE item (t int, id int PRIMARY KEY, k int UNIQUE, v int);"

@@ -137,6 +137,42 @@ static bool is_replaced(const AlterTableStmt *stmt, const AlterTableCmd *cmd)
 	return changes_options(cmd) || cmd->subtype == AT_DropCluster;
 }
 
+/*
+ * SET NOT NULL of a new column runs only after the rest of the command, which is too late for ADD
+ * GENERATED AS IDENTITY. Such a column is therefore added with the constraint.
+ */
+static AlterTableCmd *with_not_null(const AlterTableStmt *stmt, AlterTableCmd *cmd)
+{
+	bool sets_not_null = false;
+	bool adds_identity = false;
+	Constraint *not_null;
+	ColumnDef *column;
+	ListCell *cell;
+
+	foreach (cell, cmd->subtype == AT_AddColumn ? stmt->cmds : NIL)
+	{
+		const AlterTableCmd *other = lfirst(cell);
+
+		if (other->name == NULL || strcmp(other->name, ((ColumnDef *) cmd->def)->colname) != 0)
+			continue;
+		sets_not_null |= other->subtype == AT_SetNotNull;
+		adds_identity |= other->subtype == AT_AddIdentity;
+	}
+	if (!sets_not_null || !adds_identity)
+		return cmd;
+	cmd = copyObject(cmd);
+	column = (ColumnDef *) cmd->def;
+	foreach (cell, column->constraints)
+		if (lfirst_node(Constraint, cell)->contype == CONSTR_NULL)
+			column->constraints = foreach_delete_current(column->constraints, cell);
+	not_null = makeNode(Constraint);
+	not_null->contype = CONSTR_NOTNULL;
+	not_null->initially_valid = true;
+	not_null->location = -1;
+	column->constraints = lappend(column->constraints, not_null);
+	return cmd;
+}
+
 static AlterTableCmd *with_index_of_shard(const AlterTableCmd *cmd, Oid relid, Oid shard)
 {
 	AlterTableCmd *part = copyObjectImpl(cmd);
@@ -392,7 +428,7 @@ static bool alter_table(const UtilityCall *call, AlterTableStmt *stmt)
 			  cmd->subtype == AT_SetTableSpace || switches_triggers(cmd))))
 			for_shards = lappend(for_shards, cmd);
 		if (!is_replaced(stmt, cmd) && !is_superseded(stmt, foreach_current_index(cell)))
-			rest.cmds = lappend(rest.cmds, cmd);
+			rest.cmds = lappend(rest.cmds, with_not_null(stmt, cmd));
 	}
 	if (for_shards == NIL && list_length(rest.cmds) == list_length(stmt->cmds))
 		return false;
