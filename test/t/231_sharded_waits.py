@@ -168,6 +168,53 @@ def index_commands_use_the_table_that_has_the_name_after_their_wait(c):
         make(c, "DROP TABLE IF EXISTS live, old")
 
 
+def behind_migration(c, command, before, after="", settings=()):
+    """Return the outcome of a command that waits for a migration between these two parts of it."""
+    with Session(c, 2) as migration, Session(c, 1, *settings) as session:
+        migration.execute("BEGIN; " + before)
+        session.start(command)
+        poll("the wait", lambda: local(
+            c, 1, "SELECT 1 FROM nodedb.locks WHERE blocker_pid = $1 UNION ALL SELECT 1"
+            " FROM pg_stat_activity WHERE pid = $2 AND clock_timestamp() - query_start > '0.3 s'"
+            " AND state = 'active'", migration.pid, session.pid), SECONDS, 0.02)
+        migration.execute(after + "; COMMIT")
+        return session.end()
+
+
+UNRELATED = "CREATE TABLE unrelated (); DROP TABLE unrelated"  # takes only the schema lock
+
+
+@test
+def sharding_calls_report_a_table_that_was_dropped_during_their_wait(c):
+    make(c, "CREATE TABLE other (id int)")
+    for is_sharded, call in (
+            (False, "create_distributed_table('gone', 'id')"),
+            (False, "create_array('gone', '{id}', '{10}')"),
+            (True, "create_distributed_table('other', 'id', colocate_with => 'gone')"),
+            (True, "change_shard_count('gone', 8)"), (True, "undistribute_table('gone')"),
+            (True, "place_table('gone', 2)"), (True, "shard_of('gone', 1)")):
+        make(c, "CREATE TABLE gone (id int)",
+             *["SELECT nodedb.create_distributed_table('gone', 'id', 2)"] * is_sharded)
+        equal(behind_migration(c, "SELECT nodedb." + call, "DROP TABLE gone"), "42P01", call)
+    make(c, "DROP TABLE other")
+
+
+@test
+def sharding_calls_follow_a_migration_that_they_have_waited_for(c):
+    shards = "SELECT count(*) FROM pg_inherits WHERE inhparent = $1::regclass"
+    for table in "kept", "sibling":
+        make(c, "CREATE TABLE %s (id text)" % table,
+             "SELECT nodedb.create_distributed_table('%s', 'id', 3)" % table)
+    equal(behind_migration(c, "SELECT nodedb.change_shard_count('kept', 6)", UNRELATED,
+                           "DROP TABLE sibling; CREATE TABLE sibling (id text)"), "ok")
+    equal([c.value(1, shards, table) for table in ("kept", "sibling")], ["6", "0"])
+    equal(behind_migration(c, "SELECT nodedb.place_table('kept', 2)", UNRELATED,
+                           "SELECT nodedb.change_shard_count('kept', 9)"), "ok")
+    equal(c.execute(1, "SELECT DISTINCT nodedb.table_group(inhrelid) FROM pg_inherits"
+                    " WHERE inhparent = 'kept'::regclass"), [("2",)])
+    make(c, "DROP TABLE kept, sibling")
+
+
 @test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")

@@ -16,7 +16,6 @@
 #include "place_schema.h"
 
 #include "capture/parts.h"
-#include "locks/tables.h"
 #include "placement.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -35,11 +34,13 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "util/process_mode.h"
+#include "util/relation_name.h"
 #include "capture/writeset_internal.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
+#include "utils/varlena.h"
 
 PG_FUNCTION_INFO_V1(nodedb_place_table);
 PG_FUNCTION_INFO_V1(nodedb_table_group);
@@ -216,6 +217,19 @@ ddl_labels_register(const SecLabelStmt *stmt)
 
 /* ---- nodedb.place_table() ---- */
 
+/*
+ * Locks the table with its partitions, and lists them. A command without effect takes the locks together with the schema lock,
+ * so that the list stays valid. A writer that held a later shard while an earlier one is copied could also cause a deadlock.
+ */
+static List *
+lock_partitions(Oid relid)
+{
+	const char *name = relation_qualified_name(relid);
+
+	ddl_run_unreported(psprintf("ALTER TABLE %s SET WITHOUT OIDS", name));
+	return find_all_inheritors(RangeVarGetRelid(makeRangeVarFromNameList(textToQualifiedNameList(cstring_to_text(name))), NoLock, false), NoLock, NULL);
+}
+
 Datum
 nodedb_place_table(PG_FUNCTION_ARGS)
 {
@@ -241,14 +255,7 @@ nodedb_place_table(PG_FUNCTION_ARGS)
 	{
 		if (!object_ownercheck(RelationRelationId, relid, GetUserId()))
 			aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(relid));
-		/* Copying a shard takes long, and a writer that held a later shard meanwhile could deadlock with this command. */
-		if (gather_must_ship(relid))
-		{
-			session_before_utility();
-			if (table_locks_acquire(relid, AccessExclusiveLock, TABLE_LOCK_QUEUE))
-				writeset_relation_lock(relid, AccessExclusiveLock);
-		}
-		foreach(lc, find_all_inheritors(relid, NoLock, NULL))
+		foreach(lc, lock_partitions(relid))
 			if (nodedb_relid_is_distributed(lfirst_oid(lc)))
 				ddl_run(command(lfirst_oid(lc), group));
 	}

@@ -77,7 +77,7 @@ static Dimension parse_dimension(Oid relid, const char *name, const char *extent
 
 static char *parse_key(Oid relid, char **names, int n, char **extents)
 {
-	Relation rel;
+	Relation rel = ddl_shards_open(relid);
 	Dimensions d = {.n = n};
 	char *key;
 
@@ -94,7 +94,6 @@ static char *parse_key(Oid relid, char **names, int n, char **extents)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 				 errmsg("an array needs at least one dimension of numbers, dates or timestamps"),
 				 errhint("Use nodedb.create_distributed_table() for other tables.")));
-	rel = table_open(relid, AccessShareLock);
 	key = dimensions_text(&d, RelationGetDescr(rel));
 	table_close(rel, NoLock);
 	return key;

@@ -106,7 +106,7 @@ Datum nodedb_shard_obstacle(PG_FUNCTION_ARGS)
 /* The table itself, or the first partition of a table whose partitions are sharded. */
 static Relation open_hashed_table(Oid relid)
 {
-	Relation root = table_open(relid, AccessShareLock);
+	Relation root = ddl_shards_open(relid);
 	ListCell *cell;
 
 	if (hash_partition_column(relid) > 0)

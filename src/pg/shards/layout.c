@@ -41,7 +41,7 @@ int layout_modulus_of_table(Relation rel)
 
 Sharding layout_of_table(Oid relid)
 {
-	Relation rel = table_open(relid, AccessShareLock);
+	Relation rel = ddl_shards_open(relid);
 	Sharding layout = {.relid = relid};
 	const Oid *shards = ddl_shards_of(relid, &layout.n_shards, &layout.column);
 

@@ -393,9 +393,11 @@ static bool is_conflict(const ErrorData *error)
 		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
+/* If the table was dropped or renamed while the step waited, the next attempt skips or follows it. */
 static bool retries_step(void *call, const ErrorData *error)
 {
-	return is_conflict(error) && ++((StepCall *) call)->attempts < STEP_ATTEMPTS_MAX;
+	return (is_conflict(error) || error->sqlerrcode == ERRCODE_UNDEFINED_TABLE) &&
+		   ++((StepCall *) call)->attempts < STEP_ATTEMPTS_MAX;
 }
 
 /* ---- the session as the driver ---- */

@@ -27,9 +27,11 @@
 #include "state/replica/replicas.h"
 #include "util/subtransaction.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_inherits.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -104,6 +106,12 @@ static bool find_tables(void *arg)
 	return false;
 }
 
+/* The table is not locked, so it may have been dropped. */
+static List *list_tree(Oid relid)
+{
+	return get_rel_name(relid) != NULL ? find_all_inheritors(relid, NoLock, NULL) : NIL;
+}
+
 /* A worker would wait for ever for such a lock. */
 static bool holds_needed_lock(const List *tables)
 {
@@ -114,7 +122,7 @@ static bool holds_needed_lock(const List *tables)
 	foreach (cell, tables)
 		needed = list_concat_unique_oid(needed, ddl_sharding_locks(lfirst_oid(cell)));
 	foreach (cell, needed)
-		foreach (part, find_all_inheritors(lfirst_oid(cell), NoLock, NULL))
+		foreach (part, list_tree(lfirst_oid(cell)))
 			if (table_locks_local_mode(lfirst_oid(part)) != NoLock)
 				return true;
 	return false;
@@ -203,14 +211,32 @@ static bool has_effect(const ShardStep *step)
 		   dimensions_have_tiles(&step->wanted.key);
 }
 
+/* Only the named table must still exist. */
+static void lock_remaining_tables(ShardsAsked *asked)
+{
+	ListCell *cell;
+
+	table_close(ddl_shards_open(asked->p.relid), NoLock);
+	foreach (cell, asked->tables)
+	{
+		LockRelationOid(lfirst_oid(cell), AccessShareLock);
+		if (get_rel_name(lfirst_oid(cell)) == NULL)
+			asked->tables = foreach_delete_current(asked->tables, cell);
+	}
+}
+
 static bool plan_steps(void *arg)
 {
 	Request *request = arg;
-	const ShardsAsked *asked = &request->asked;
+	ShardsAsked *asked = &request->asked;
 	ShardPlan *plan = &request->plan;
-	const Sharding *last = &make_step(asked, llast_oid(asked->tables))->wanted;
+	const Sharding *last;
 	ListCell *cell;
 
+	lock_remaining_tables(asked);
+	if (asked->tables == NIL)
+		return false;
+	last = &make_step(asked, llast_oid(asked->tables))->wanted;
 	foreach (cell, asked->tables)
 		if (request->can_queue || (request->can_wait && !gather_must_ship(lfirst_oid(cell))))
 			plan->is_large = plan->is_large || is_large(lfirst_oid(cell));
@@ -282,8 +308,7 @@ void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask)(void *arg))
 		request = (Request){ask, {.fcinfo = fcinfo}, can_wait_for_builders()};
 		(void) subtransaction_keep_if(find_tables, &request);
 		/* nodedb.differences identifies a table by name, so sharding would hide a difference. */
-		if (OidIsValid(request.asked.p.relid))
-			ties_refuse_tables(find_all_inheritors(request.asked.p.relid, NoLock, NULL));
+		ties_refuse_tables(list_tree(request.asked.p.relid));
 		request.can_queue = request.can_wait && !InSecurityRestrictedOperation() &&
 							shard_queue_is_supported() && !holds_needed_lock(request.asked.tables);
 		if (request.asked.tables != NIL)

@@ -120,10 +120,29 @@ PG_FUNCTION_INFO_V1(nodedb_shard_array);
 
 /* ---- the shards that a table has ---- */
 
+pg_noreturn static void
+raise_missing(Oid relid, const char *name)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_UNDEFINED_TABLE),
+			 name != NULL ? errmsg("relation \"%s\" does not exist", name) : errmsg("relation with OID %u does not exist", relid)));
+}
+
+Relation
+ddl_shards_open(Oid relid)
+{
+	const char *name = get_rel_name(relid);
+	Relation	rel = try_table_open(relid, AccessShareLock);
+
+	if (rel == NULL)
+		raise_missing(relid, name);
+	return rel;
+}
+
 Oid *
 ddl_shards_of(Oid relid, int *n, char **key_text)
 {
-	Relation	rel = table_open(relid, AccessShareLock);
+	Relation	rel = ddl_shards_open(relid);
 	PartitionKey key;
 	PartitionDesc desc;
 	Oid		   *shards = NULL;
@@ -181,7 +200,7 @@ check_relation(const Sharding *p)
 	FormData_pg_class form;
 
 	if (!nodedb_pg_class(p->relid, &form))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE), errmsg("relation with OID %u does not exist", p->relid)));
+		raise_missing(p->relid, NULL);
 	if (!object_ownercheck(RelationRelationId, p->relid, GetUserId()))
 		aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, NameStr(form.relname));
 	if ((form.relkind != RELKIND_RELATION && form.relkind != RELKIND_PARTITIONED_TABLE) || ddl_relation_scope(p->relid) != DDL_CLUSTER)
@@ -224,7 +243,7 @@ check_column(const Sharding *p, const Dimension *d)
 static void
 check_key(Sharding *p)
 {
-	Relation	rel = table_open(p->relid, AccessShareLock);
+	Relation	rel = ddl_shards_open(p->relid);
 	const char *missing = dimensions_read(p->column, RelationGetDescr(rel), &p->key);
 
 	table_close(rel, NoLock);
@@ -897,6 +916,7 @@ ddl_shards_issue(const Sharding *p)
 	bool		one_column = p->key.n == 1 && !p->key.at[0].tiled;
 	bool		two_moduli = layout_base_modulus(p) < p->n_shards;
 	StringInfoData text;
+	const char *name;
 
 	AcceptInvalidationMessages();	/* it may have been dropped or renamed */
 	check_relation(p);
@@ -905,8 +925,9 @@ ddl_shards_issue(const Sharding *p)
 		partitioned_finish(p);
 		return;
 	}
+	name = qualified(p->relid);
 	initStringInfo(&text);
-	appendStringInfo(&text, "CALL nodedb.%s(%s, ", p->column == NULL || one_column || two_moduli ? "shard_table" : "shard_array", quote_literal_cstr(qualified(p->relid)));
+	appendStringInfo(&text, "CALL nodedb.%s(%s, ", p->column == NULL || one_column || two_moduli ? "shard_table" : "shard_array", quote_literal_cstr(name));
 	if (p->column == NULL)
 		appendStringInfoString(&text, "NULL, NULL)");
 	else
@@ -917,6 +938,9 @@ ddl_shards_issue(const Sharding *p)
 		appendStringInfoString(&text, two_moduli ? psprintf("}', %d)", p->modulus) : "}')");
 	}
 	ddl_run(text.data);
+	/* If another table took the name during the wait for the locks, the command has changed that one. */
+	if (get_rel_name(p->relid) == NULL || strcmp(qualified(p->relid), name) != 0)
+		raise_missing(p->relid, name);
 }
 
 void
@@ -1027,6 +1051,7 @@ check_asked(ShardsAsked *asked)
 		return;
 	}
 	check_relation(p);
+	table_close(ddl_shards_open(p->relid), NoLock);
 	if (p->column != NULL)
 	{
 		check_key(p);

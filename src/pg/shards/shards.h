@@ -38,6 +38,8 @@ typedef struct ShardsAsked
 extern void ddl_shards_ask(FunctionCallInfo fcinfo, void (*ask) (void *arg));
 
 /* ---- shards.c: commands ---- */
+/* Open a table with ACCESS SHARE. Raises 42P01 if it has been dropped, also during the wait. */
+extern Relation ddl_shards_open(Oid relid);
 /* Run the schema change, and report it to the client. */
 extern void ddl_shards_issue(const Sharding *p);
 extern void ddl_shards_report(const Sharding *p);
