@@ -216,6 +216,21 @@ def sharding_calls_follow_a_migration_that_they_have_waited_for(c):
 
 
 @test
+def cluster_and_weak_commands_look_for_their_table_after_the_wait(c):
+    cluster = "CLUSTER sorted USING sorted_pkey"
+    for command in cluster, "ALTER TABLE sorted ALTER n SET STATISTICS 5":
+        create(c, "sorted")
+        equal(behind_migration(c, command, UNRELATED, "DROP TABLE sorted"), "42P01", command)
+    create(c, "sorted")
+    equal(behind_migration(c, cluster, UNRELATED,
+                           "SELECT nodedb.change_shard_count('sorted', 5, false)"), "ok")
+    for node in c:
+        equal(c.value(node, "SELECT count(*) FROM pg_index JOIN pg_inherits ON inhrelid = indrelid"
+                      " WHERE inhparent = 'sorted'::regclass AND indisclustered"), "5")
+    make(c, "DROP TABLE sorted")
+
+
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")

@@ -38,6 +38,7 @@
 #include "util/process_mode.h"
 #include "util/relation_name.h"
 #include "util/rights.h"
+#include "util/subtransaction.h"
 
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -436,32 +437,77 @@ void index_maintenance_reindex(UtilityCall *call, void (*run)(UtilityCall *call)
 
 /* ---- CLUSTER ---- */
 
+/* Returns NULL if the index needs no mark, or has been dropped. */
+static char *describe_mark(Oid index)
+{
+	if (get_rel_relkind(index) != RELKIND_INDEX || ddl_relation_scope(index) != DDL_CLUSTER ||
+		get_index_isclustered(index) || index_is_unshared(index) ||
+		!object_ownercheck(RelationRelationId, index, GetUserId()))
+		return NULL;
+	return psprintf("ALTER TABLE %s CLUSTER ON %s",
+					relation_qualified_name(IndexGetRelation(index, false)),
+					quote_identifier(get_rel_name(index)));
+}
+
+typedef struct Mark
+{
+	Oid index;
+	const char *command;
+} Mark;
+
+static void run_mark(void *mark)
+{
+	run_schema_change(((Mark *) mark)->command);
+}
+
+/* Whether the command has waited for a change of the objects that it names. */
+static bool has_lost_index(void *arg, const ErrorData *error)
+{
+	const Mark *mark = arg;
+	const char *current;
+
+	if (error->sqlerrcode != ERRCODE_UNDEFINED_TABLE &&
+		error->sqlerrcode != ERRCODE_UNDEFINED_OBJECT)
+		return false;
+	current = describe_mark(mark->index);
+	return current == NULL || strcmp(current, mark->command) != 0;
+}
+
 /* Of a partitioned index, PostgreSQL marks the partitions. */
-static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
+static List *list_marks(const ClusterStmt *stmt)
 {
 	Oid table = RangeVarGetRelid(stmt->relation, NoLock, true);
 	Oid named = get_relname_relid(stmt->indexname, get_rel_namespace(table));
-	bool has_changed = false;
 	FormData_pg_class form;
-	ListCell *cell;
 
 	/* PostgreSQL skips a materialized view without data. */
 	if (!OidIsValid(named) || IndexGetRelation(named, true) != table ||
 		!object_ownercheck(RelationRelationId, table, GetUserId()) ||
 		!nodedb_pg_class(table, &form) || !form.relispopulated)
-		return;
-	foreach (cell, find_all_inheritors(named, NoLock, NULL))
-	{
-		Oid index = lfirst_oid(cell);
+		return NIL;
+	return find_all_inheritors(named, NoLock, NULL);
+}
 
-		if (get_rel_relkind(index) != RELKIND_INDEX || ddl_relation_scope(index) != DDL_CLUSTER ||
-			get_index_isclustered(index) || index_is_unshared(index) ||
-			!object_ownercheck(RelationRelationId, index, GetUserId()))
+static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)
+{
+	List *indexes = list_marks(stmt);
+	bool has_changed = false;
+
+	while (indexes != NIL)
+	{
+		Mark mark = {linitial_oid(indexes), describe_mark(linitial_oid(indexes))};
+
+		indexes = list_delete_first(indexes);
+		if (mark.command == NULL)
 			continue;
-		run_schema_change(psprintf("ALTER TABLE %s CLUSTER ON %s",
-								   relation_qualified_name(IndexGetRelation(index, false)),
-								   quote_identifier(get_rel_name(index))));
-		has_changed = true;
+		/* The first command waits for other schema changes, which can replace the indexes. */
+		if (has_changed)
+			run_mark(&mark);
+		else
+		{
+			has_changed = subtransaction_try(run_mark, has_lost_index, &mark);
+			indexes = list_marks(stmt);
+		}
 	}
 	if (has_changed && may_commit)
 		index_maintenance_commit();

@@ -233,6 +233,9 @@ static List *weakly_locked(const DdlCommand *c)
 	if (named == NULL || named->classId != RelationRelationId ||
 		!list_member_oid(c->relations, named->objectId) || !cluster_runs_0_7())
 		return NIL;
+	/* After a wait, the caller has yet to classify the command again. */
+	if (get_rel_name(named->objectId) == NULL)
+		return list_make1_oid(named->objectId);
 	foreach (cell, find_all_inheritors(named->objectId, NoLock, NULL))
 		if (list_member_oid(c->relations, lfirst_oid(cell)))
 			relids = lappend_oid(relids, lfirst_oid(cell));
