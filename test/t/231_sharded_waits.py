@@ -231,6 +231,18 @@ def cluster_and_weak_commands_look_for_their_table_after_the_wait(c):
 
 
 @test
+def another_roles_reindex_fails_without_waiting_for_the_table(c):
+    create(c, "foreign_owned")
+    make(c, "CREATE ROLE stranger")
+    with Session(c, 2) as drop:
+        drop.execute("BEGIN; DROP TABLE foreign_owned")
+        for kind in "INDEX", "INDEX CONCURRENTLY":
+            with Session(c, 1, "SET ROLE stranger; SET lock_timeout = '2s'") as session:
+                fails("42501", session.execute, "REINDEX %s foreign_owned_pkey" % kind)
+        drop.execute("COMMIT")
+
+
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")

@@ -221,12 +221,13 @@ static void watch_unattached_indexes(Cache *cache, const GlobalKey *key)
 
 static List *describe_table(Cache *cache, Oid relid)
 {
-	Relation table = table_open(relid, AccessShareLock);
-	List *indexes = hash_partition_column(relid) >= 0 ? RelationGetIndexList(table) : NIL;
+	Relation table = try_table_open(relid, AccessShareLock);
 	List *keys = NIL;
 	ListCell *cell;
 
-	foreach (cell, indexes)
+	if (table == NULL)
+		return NIL;
+	foreach (cell, hash_partition_column(relid) >= 0 ? RelationGetIndexList(table) : NIL)
 	{
 		Relation index =
 			index_open(watch_relation(cache, lfirst_oid(cell))->relid, AccessShareLock);

@@ -153,8 +153,10 @@ void global_index_validate_locked(Oid index)
 
 void global_index_refuse_pending(Oid index)
 {
-	const GlobalKey *key =
-		get_rel_relkind(index) == RELKIND_PARTITIONED_INDEX ? global_keys_find(index) : NULL;
+	/* The search locks the table, and REINDEX has not checked the user's privileges yet. */
+	bool may_be_pending =
+		get_rel_relkind(index) == RELKIND_PARTITIONED_INDEX && !get_index_isvalid(index);
+	const GlobalKey *key = may_be_pending ? global_keys_find(index) : NULL;
 
 	if (key != NULL && key->is_pending)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
