@@ -541,6 +541,23 @@ def one_command_adds_a_column_with_not_null_and_an_identity(c):
 
 
 @test
+def cluster_remembers_the_index_of_a_sharded_table(c):
+    with schema(c, "ordered", """
+            CREATE TABLE item (t int, n int); CREATE INDEX rising ON item (n);
+            CREATE INDEX partial ON item (n) WHERE n > 0""", changes_shards=True) as p:
+        p.shard("item")
+        p.fail("42704", "CLUSTER item")
+        p.fail("0A000", "CLUSTER item USING partial")
+        p.run("CLUSTER item USING rising",
+              "INSERT INTO item VALUES (1, 3), (1, 1), (1, 2), (3, 3), (3, 1), (3, 2)",
+              "CLUSTER item")
+        orders = [p.sharded.value("SELECT array_agg(n) FROM item WHERE t = $1", t) for t in TENANTS]
+        equal(sorted(orders), ["{1,2,3}", "{3,1,2}"], "only the local shard is sorted")
+        p.run("ALTER TABLE item SET WITHOUT CLUSTER")
+        p.fail("42704", "CLUSTER item")
+
+
+@test
 def min_and_max_can_share_a_subquery(c):
     """If min() and max() choose different forms of a subquery, PostgreSQL discards both."""
     with schema(c, "lost", "CREATE TABLE item (t int, id int PRIMARY KEY, k int UNIQUE, v int);"

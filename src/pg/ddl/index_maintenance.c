@@ -49,6 +49,7 @@
 #include "catalog/pg_database.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
+#include "commands/cluster.h"
 #include "commands/defrem.h"
 #include "common/string.h"
 #include "miscadmin.h"
@@ -473,6 +474,20 @@ static bool has_lost_index(void *arg, const ErrorData *error)
 	return current == NULL || strcmp(current, mark->command) != 0;
 }
 
+/* An error about a partition's index would name that one. Returns false to release the locks. */
+static bool check_partitioned_index(void *arg)
+{
+	Oid index = *(Oid *) arg;
+	Relation table = try_relation_open(IndexGetRelation(index, true), AccessShareLock);
+
+	if (table == NULL)
+		return false;
+	if (get_rel_name(index) != NULL)
+		check_index_is_clusterable(table, index, AccessShareLock);
+	relation_close(table, NoLock);
+	return false;
+}
+
 /* Of a partitioned index, PostgreSQL marks the partitions. */
 static List *list_marks(const ClusterStmt *stmt)
 {
@@ -485,7 +500,9 @@ static List *list_marks(const ClusterStmt *stmt)
 		!object_ownercheck(RelationRelationId, table, GetUserId()) ||
 		!nodedb_pg_class(table, &form) || !form.relispopulated)
 		return NIL;
-	return find_all_inheritors(named, NoLock, NULL);
+	if (form.relkind == RELKIND_PARTITIONED_TABLE)
+		(void) subtransaction_keep_if(check_partitioned_index, &named);
+	return get_rel_name(named) != NULL ? find_all_inheritors(named, NoLock, NULL) : NIL;
 }
 
 static void replicate_cluster(const ClusterStmt *stmt, bool may_commit)

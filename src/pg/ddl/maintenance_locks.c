@@ -687,6 +687,40 @@ static void rebuild_outdated_indexes(const List *relids, bool may_process_all, b
 		index_maintenance_before_rewrite(tables, may_commit);
 }
 
+/* Unlike get_index_isclustered(), this accepts an index that has been dropped. */
+static bool is_clustered_on(Oid index)
+{
+	HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
+	bool result = HeapTupleIsValid(tuple) && ((Form_pg_index) GETSTRUCT(tuple))->indisclustered;
+
+	if (HeapTupleIsValid(tuple))
+		ReleaseSysCache(tuple);
+	return result;
+}
+
+/* PostgreSQL marks only the shards' indexes. Returns the table's index that all of those belong to. */
+static Oid find_index_of_shard_marks(Oid table)
+{
+	ListCell *cell;
+
+	foreach (cell, shard_tree_is_sharded(table) ? list_relations() : NIL)
+	{
+		Oid index = ((Form_pg_class) lfirst(cell))->oid;
+		List *parts;
+		int marked = 0;
+
+		if (((Form_pg_class) lfirst(cell))->relkind != RELKIND_PARTITIONED_INDEX ||
+			IndexGetRelation(index, true) != table)
+			continue;
+		parts = list_partitions(index, RELKIND_PARTITIONED_INDEX);
+		while (marked < list_length(parts) && is_clustered_on(list_nth_oid(parts, marked)))
+			marked++;
+		if (marked > 0 && marked == list_length(parts))
+			return index;
+	}
+	return InvalidOid;
+}
+
 /* The indexes by which PostgreSQL would cluster in separate transactions, or NIL. */
 static List *list_clustering_indexes(const ClusterStmt *stmt)
 {
@@ -698,7 +732,7 @@ static List *list_clustering_indexes(const ClusterStmt *stmt)
 	{
 		Oid index = OidIsValid(table) && stmt->indexname != NULL
 						? get_relname_relid(stmt->indexname, get_rel_namespace(table))
-						: InvalidOid;
+						: find_index_of_shard_marks(table);
 
 		return OidIsValid(index) && IndexGetRelation(index, true) == table &&
 					   get_index_isvalid(index)
@@ -709,17 +743,6 @@ static List *list_clustering_indexes(const ClusterStmt *stmt)
 		if (((Form_pg_class) lfirst(cell))->relkind == RELKIND_INDEX)
 			indexes = lappend_oid(indexes, ((Form_pg_class) lfirst(cell))->oid);
 	return indexes;
-}
-
-/* Unlike get_index_isclustered(), this accepts an index that has been dropped. */
-static bool is_clustered_on(Oid index)
-{
-	HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
-	bool result = HeapTupleIsValid(tuple) && ((Form_pg_index) GETSTRUCT(tuple))->indisclustered;
-
-	if (HeapTupleIsValid(tuple))
-		ReleaseSysCache(tuple);
-	return result;
 }
 
 static bool is_cluster_target(const ClusterStmt *stmt, Oid index)
