@@ -15,7 +15,7 @@ import threading
 
 from harness import (Cluster, Error, equal, fails, fixture, long_test, main, poll, same_everywhere,
                      setup, skip, test)
-from scenario import same_schema
+from scenario import Session, release, same_schema, stopped, wait_until_blocked
 from cluster import BIN
 from manual import ROOT
 from postgres import MAJOR, has_assertions
@@ -555,6 +555,28 @@ def cluster_remembers_the_index_of_a_sharded_table(c):
         equal(sorted(orders), ["{1,2,3}", "{3,1,2}"], "only the local shard is sorted")
         p.run("ALTER TABLE item SET WITHOUT CLUSTER")
         p.fail("42704", "CLUSTER item")
+
+
+@test
+def a_select_waits_for_a_resharding_on_another_node(c):
+    c.execute(1, "CREATE TABLE awaited AS SELECT g AS t FROM generate_series(1, 9) g")
+    c.execute(1, "SELECT nodedb.create_distributed_table('awaited', 't', 2)")
+    for count, level in (3, "READ COMMITTED"), (2, "REPEATABLE READ"):
+        on_node_2 = c.value(1, "SET LOCAL nodedb.show_shards = on;"
+                            " SELECT min(t) FROM awaited WHERE nodedb.table_group(tableoid) = 3")
+        with Session(c, 1, "SET nodedb.stop_at = 'shards-taken'") as change, Session(
+                c, 2, "SET lock_timeout = '20s'",
+                f"SET default_transaction_isolation = '{level}'") as reader:
+            change.start(f"BEGIN; SELECT nodedb.change_shard_count('awaited', {count}, false); END")
+            stopped(c, 1, "shards-taken", change.pid)
+            # A pipeline cannot release its locks, and need not do so for a local shard.
+            reader.connection.pipeline(
+                ("SELECT 1 / count(*) FROM awaited WHERE t = $1", on_node_2), "SELECT 1")
+            wait_until_blocked(c, reader.start("SELECT count(*) FROM awaited"), change)
+            release(c, 1, "shards-taken")
+            equal((change.end(), reader.end()), ("ok", "ok"), level)
+            equal(reader.rows, [("9",)])
+    c.execute(1, "DROP TABLE awaited")
 
 
 @test

@@ -704,7 +704,7 @@ before_executor(QueryDesc *query, bool must_read)
 	if (read_groups_are_unknown())
 		foreach(lc, query->plannedstmt->rtable)
 			await_groups_of_table(lfirst_node(RangeTblEntry, lc)->relid);
-	if (!read_schema_before_query(query, must_read))
+	if (read_again_after_resharding(query) || !read_schema_before_query(query, must_read))
 		return;
 	read_gaps_before_statement(query);
 	choose_snapshot(query, must_read);

@@ -6,6 +6,9 @@
  * nothing and its client would not expect to retry it. So its plan is started without waiting and ended at once when it is to run; the transaction
  * is committed, as CALL would, and nothing is held while waiting; then the text is analyzed and planned again, under the new schema.
  *
+ * It does the same if a table's shards are being changed. That admits readers on each node until it switches there. A reader whose branch waits
+ * on a node that has switched would block its own node's switch, and be the victim of that deadlock.
+ *
  * Invariants:
  * 1. Only for the one statement of a transaction that did nothing else: no block, no pipeline, no function, utility statement or cursor around it.
  * 2. The rows keep the form that the client was told (extended protocol: before the query ran), else 40001.
@@ -14,13 +17,16 @@
 #include "read_internal.h"
 
 #include "commit.h"
+#include "locks/upgrade.h"
 #include "portal.h"
 #include "read_view.h"
 #include "scale/tenant/tenant.h"
+#include "state/replica/replicas.h"
 
 #include "access/tupdesc.h"
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "utils/resowner.h"
@@ -28,6 +34,7 @@
 
 static QueryDesc *waiting = NULL;
 static LocalTransactionId waiting_lxid = InvalidLocalTransactionId;
+static Oid	resharded_table;	/* that `waiting` is to wait for, or InvalidOid */
 
 bool
 read_again_possible(QueryDesc *query)
@@ -44,6 +51,26 @@ read_again_later(QueryDesc *query)
 {
 	waiting = query;
 	waiting_lxid = pg_lxid(MyProc);
+	resharded_table = InvalidOid;
+}
+
+bool
+read_again_after_resharding(QueryDesc *query)
+{
+	ListCell   *lc;
+
+	foreach(lc, replicas_lack_groups() ? query->plannedstmt->rtable : NIL)
+	{
+		const RangeTblEntry *table = lfirst(lc);
+
+		if (table->relkind == RELKIND_PARTITIONED_TABLE && lock_upgrade_is_announced(table->relid) && read_may_let_go(query))
+		{
+			read_again_later(query);
+			resharded_table = table->relid;
+			return true;
+		}
+	}
+	return false;
 }
 
 bool
@@ -62,6 +89,18 @@ fence(void)
 		(void) read_fence(false);
 }
 
+/* The statement has turned out to share its transaction, so it keeps its locks. It may still finish before the switch. */
+static void
+start_with_locks(Portal p, QueryDesc *query)
+{
+	ExecutorFinish(query);
+	ExecutorEnd(query);
+	query->plannedstmt = linitial(p->stmts);
+	ExecutorStart(query, 0);
+	p->tupDesc = query->tupDesc;
+	query->already_executed = false;
+}
+
 void
 read_again(QueryDesc *query)
 {
@@ -74,7 +113,14 @@ read_again(QueryDesc *query)
 
 	waiting = NULL;
 	if (p == NULL || p->queryDesc != query || IsInTransactionBlock(true) || !portal_is_last(p))
-		read_raise_in_the_way();
+	{
+		if (p == NULL || p->queryDesc != query || !OidIsValid(resharded_table))
+			read_raise_in_the_way();
+		MemoryContextSwitchTo(p->portalContext);
+		start_with_locks(p, query);
+		MemoryContextSwitchTo(context);
+		return;
+	}
 
 	/* What must survive the transaction. */
 	MemoryContextSwitchTo(p->portalContext);
@@ -93,6 +139,11 @@ read_again(QueryDesc *query)
 	p->resowner = ResourceOwnerCreate(TopTransactionResourceOwner, "Portal");
 	CurrentResourceOwner = p->resowner;
 	MemoryContextSwitchTo(p->portalContext);
+	if (OidIsValid(resharded_table))
+	{
+		LockRelationOid(resharded_table, RowShareLock);	/* the weakest mode that the command excludes */
+		UnlockRelationOid(resharded_table, RowShareLock);
+	}
 	read_schema_before_planning();
 	(void) read_wait(&all, false);
 	if (!read_view_is_needed())	/* otherwise ExecutorStart() chooses a view and waits again */

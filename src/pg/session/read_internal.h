@@ -233,6 +233,8 @@ extern void read_duplicate_confirm(NdGroupId group);
 /* May this query, about to be started, be ended and planned again when it is to run? */
 extern bool read_again_possible(QueryDesc *query);
 extern void read_again_later(QueryDesc *query);
+/* Calls read_again_later() and returns true if the query can wait for a change of its table's shards. */
+extern bool read_again_after_resharding(QueryDesc *query);
 extern bool read_again_due(QueryDesc *query);
 /* In ExecutorRun: let go, wait, plan and start again. */
 extern void read_again(QueryDesc *query);
