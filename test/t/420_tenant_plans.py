@@ -206,6 +206,24 @@ def where_current_of_accepts_a_cursor_on_one_shard(c):
 
 
 @test
+def where_current_of_accepts_a_cursor_that_merges_shards(c):
+    update = "UPDATE a SET v = -v WHERE CURRENT OF k RETURNING *"
+    with sessions(c) as pair:
+        for query in ("SELECT * FROM a ORDER BY t, id", "SELECT t FROM a ORDER BY t DESC, id DESC",
+                      "SELECT v FROM a WHERE t IN (1, 2, 3) AND v > 9 ORDER BY t, id LIMIT 25"):
+            compare(pair, f"BEGIN; SET LOCAL enable_sort = off; DECLARE k CURSOR FOR {query}",
+                    "SAVEPOINT s")
+            fails("24000", pair[0].execute, update)
+            compare(pair, "ROLLBACK TO s; FETCH k")
+            fails("24000", pair[0].execute, "DELETE FROM b WHERE CURRENT OF k")
+            compare(pair, "ROLLBACK TO s", update, update, *["FETCH 7 k", update] * 3,
+                    "DELETE FROM a USING generate_series(1, 2) WHERE CURRENT OF k RETURNING a.*",
+                    "SELECT * FROM a WHERE v < 0 ORDER BY id", "MOVE ALL k")
+            fails("24000", pair[0].execute, update)
+            compare(pair, "ROLLBACK")
+
+
+@test
 def a_function_that_sets_the_tenant_loses_no_rows(c):
     total = f"(SELECT sum(v) FROM a WHERE t = {SETTING} AND id > i)"
     hidden = f"SELECT pg_temp.indirect(i), {total} FROM generate_series(2, 2) i"

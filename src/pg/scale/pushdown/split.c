@@ -289,6 +289,9 @@ static void split_children(Splitter *splitter, Plan *plan, const Consumer *consu
 		own.is_member = consumer->is_member || plan_walk_members(plan) != NIL;
 		if (IsA(plan, MergeJoin) && child == &plan->righttree)
 			own.repositions = !((MergeJoin *) plan)->skip_mark_restore;
+		/* WHERE CURRENT OF finds a cursor's row in these (tenant/current_of.c). */
+		if (IsA(plan, MergeAppend) && (IsA(*child, IndexScan) || IsA(*child, IndexOnlyScan)))
+			own.repositions = consumer->repositions;
 		*child = split(splitter, *child, &own);
 	}
 }

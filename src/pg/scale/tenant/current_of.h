@@ -1,5 +1,5 @@
 /*
- * current_of.h: lets WHERE CURRENT OF use a cursor that reads only some shards of a table.
+ * current_of.h: lets WHERE CURRENT OF use a cursor that reads only some shards, or merges them.
  */
 #ifndef NODEDB_TENANT_CURRENT_OF_H
 #define NODEDB_TENANT_CURRENT_OF_H
