@@ -19,6 +19,7 @@
 #include "redirect/redirect.h"
 #include "scale/keys/keys.h"
 #include "scale/remote/write_queue.h"
+#include "scale/tenant/guarded_casts.h"
 #include "scale/tenant/tenant.h"
 #include "ddl/hidden_keys.h"
 #include "shards/as_table.h"
@@ -278,6 +279,7 @@ static void inner_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, Rang
 		earlier.pathlist(root, rel, index, entry);
 	shard_tid_paths_add(root, rel, entry);		/* finds a shard's rows by their numbered ctids */
 	costs_pathlist(root, rel, index, entry);	/* charges for fetching remote rows */
+	guarded_casts_pathlist(root, rel, entry);	/* keeps pruning from failing at a guarded cast */
 	position_pathlist(root, rel, index, entry); /* shows an ordered sequence's true position */
 }
 

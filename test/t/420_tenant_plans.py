@@ -224,6 +224,27 @@ def where_current_of_accepts_a_cursor_that_merges_shards(c):
 
 
 @test
+def pruning_does_not_evaluate_a_guarded_cast(c):
+    total = "SELECT sum(v) FROM a WHERE "
+    guarded = "{0} ~ '^[0-9]+$' AND t = {0}::int"
+    with sessions(c) as pair:
+        compare(pair, "SET plan_cache_mode = force_generic_plan")
+        for query in (total + guarded.format("$1"), total + "$1 = 'all' OR t = $1::int",
+                      total + guarded.format("current_setting('app.t')"),
+                      "SELECT count(*) FROM a JOIN b USING (t) WHERE " + guarded.format("$1"),
+                      f"SELECT CASE WHEN $1 <> 'all' THEN ({total} t = $1::int) END",
+                      f"SELECT ({total} {guarded.format('x')}) FROM unnest(ARRAY[$1, '2']) x"):
+            compare(pair, f"DEALLOCATE ALL; PREPARE q (text) AS {query}")
+            for tenant in "1", "all", "3":
+                compare(pair, f"SET app.t = '{tenant}'", f"EXECUTE q ('{tenant}')")
+        compare(pair, f"PREPARE pruned (text) AS {total} {guarded.format('$1')}",
+                f"PREPARE unguarded (text) AS {total} t = $1::int")
+        plan = str(pair[0].execute("EXPLAIN EXECUTE pruned ('1')"))
+        assert f"Subplans Removed: {SHARDS - 1}" in plan, plan
+        fails("22P02", pair[0].execute, "EXECUTE unguarded ('all')")
+
+
+@test
 def a_function_that_sets_the_tenant_loses_no_rows(c):
     total = f"(SELECT sum(v) FROM a WHERE t = {SETTING} AND id > i)"
     hidden = f"SELECT pg_temp.indirect(i), {total} FROM generate_series(2, 2) i"

@@ -13,6 +13,7 @@
  */
 #include "prune.h"
 
+#include "guarded_casts.h"
 #include "tenant.h"
 
 #include "nodedb.h"
@@ -29,6 +30,7 @@
 #include "optimizer/optimizer.h"
 #include "optimizer/paths.h"
 #include "optimizer/prep.h"
+#include "optimizer/restrictinfo.h"
 #include "partitioning/partbounds.h"
 #include "partitioning/partdesc.h"
 #include "storage/lmgr.h"
@@ -222,6 +224,18 @@ static bool needs_more_than_settings(Node *node, void *context)
 	}
 }
 
+/* A cached plan may run with a setting that its query tests before it casts it. */
+static void guard_tenant(const RelOptInfo *table, Choice *choice)
+{
+	List *guards = extract_actual_clauses(table->baserestrictinfo, true);
+	ListCell *cell;
+
+	foreach (cell, guards)
+		if (needs_more_than_settings(lfirst(cell), NULL))
+			guards = foreach_delete_current(guards, cell);
+	choice->tenant = guarded_casts_apply(choice->tenant, guards);
+}
+
 static bool find_tenant(const RelOptInfo *table, Choice *choice)
 {
 	ListCell *cell;
@@ -230,7 +244,10 @@ static bool find_tenant(const RelOptInfo *table, Choice *choice)
 		if (match_condition(table, lfirst_node(RestrictInfo, cell)->clause, choice) &&
 			(IsA(choice->tenant, Param) ? ((Param *) choice->tenant)->paramkind == PARAM_EXTERN
 										: !needs_more_than_settings((Node *) choice->tenant, NULL)))
+		{
+			guard_tenant(table, choice);
 			return true;
+		}
 	return false;
 }
 
