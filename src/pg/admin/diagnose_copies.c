@@ -11,6 +11,10 @@
 #include "state/replica/replica_status.h"
 #include "utils/acl.h"
 
+#define NO_DONOR_REMEDY                                                                            \
+	"No connected node can send the copy. Start a data node that is NOT CONNECTED below, and do "  \
+	"not replace it, because it may have the only complete tables."
+
 /* A healthy node whose rebuild() was refused has no problem, and the caller has got the error. */
 bool diagnose_copy_has_stopped(void)
 {
@@ -47,6 +51,18 @@ bool diagnose_copy_stopped(Diagnosis *t)
 	return true;
 }
 
+/* Whether a connected data node needs no copy itself. */
+static bool has_donor(void)
+{
+	const NodedbShared *s = nodedb_shared;
+
+	for (uint32 i = 0; i < s->n_members; i++)
+		if (s->member_connected[i] && s->members[i].role == RAFT_VOTER && !s->members[i].witness &&
+			!s->member_health[i].seen.said.needs_copy)
+			return true;
+	return false;
+}
+
 bool diagnose_copy_needed(Diagnosis *t)
 {
 	const NodeMember *self = replica_status_member(nodedb_shared->self);
@@ -57,7 +73,8 @@ bool diagnose_copy_needed(Diagnosis *t)
 	t->state = "WAITS FOR A NODE COPY";
 	t->clients = "This node is too far behind to catch up from the log. Writes and strong reads "
 				 "fail here, and it serves no rows to other nodes.";
-	t->remedy = "The copy starts by itself. See nodedb.copies for the progress.";
+	t->remedy = has_donor() ? "The copy starts by itself. See nodedb.copies for the progress."
+							: NO_DONOR_REMEDY;
 	return true;
 }
 
@@ -85,8 +102,9 @@ bool diagnose_majority_needs_copy(Diagnosis *t)
 	t->state = psprintf("NO MAJORITY until node %u \"%s\" has received a node copy", waiting->node,
 						waiting->name);
 	t->clients = "Writes and strong reads fail on all nodes until then.";
-	t->remedy = "Start the nodes that are NOT CONNECTED below, or wait for the copy. The status of "
-				"that node shows whether it needs your help.";
+	t->remedy = has_donor() ? "Start the nodes that are NOT CONNECTED below, or wait for the copy. "
+							  "The status of that node shows whether it needs your help."
+							: NO_DONOR_REMEDY;
 	return true;
 }
 
