@@ -239,8 +239,10 @@ def pruning_does_not_evaluate_a_guarded_cast(c):
                 compare(pair, f"SET app.t = '{tenant}'", f"EXECUTE q ('{tenant}')")
         compare(pair, f"PREPARE pruned (text) AS {total} {guarded.format('$1')}",
                 f"PREPARE unguarded (text) AS {total} t = $1::int")
-        plan = str(pair[0].execute("EXPLAIN EXECUTE pruned ('1')"))
-        assert f"Subplans Removed: {SHARDS - 1}" in plan, plan
+        compare(pair, f"PREPARE nested (text) AS SELECT ({total} t = $1::int)")
+        for name in "pruned", "nested":
+            plan = str(pair[0].execute(f"EXPLAIN EXECUTE {name} ('1')"))
+            assert f"Subplans Removed: {SHARDS - 1}" in plan, plan
         fails("22P02", pair[0].execute, "EXECUTE unguarded ('all')")
 
 

@@ -11,6 +11,7 @@
 
 #include "shard_tree.h"
 
+#include "catalog/pg_type.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
@@ -72,6 +73,27 @@ static bool has_inner_guard(Node *node, void *unused)
 	return !contain_var_clause(node);
 }
 
+/* Whether the tree has a condition that tests a query parameter, and no column. */
+static bool tests_parameter(Node *node, void *unused)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, tests_parameter, NULL, 0);
+	if ((IsA(node, OpExpr) || IsA(node, ScalarArrayOpExpr) || IsA(node, FuncExpr)) &&
+		exprType(node) == BOOLOID && !contain_var_clause(node) &&
+		has_parameter(node, &(ParamKind){PARAM_EXTERN}))
+		return true;
+	return expression_tree_walker(node, tests_parameter, NULL);
+}
+
+static bool statement_tests_parameter(const PlannerInfo *root)
+{
+	while (root != NULL && !tests_parameter((Node *) root->parse, NULL))
+		root = root->parent_root;
+	return root != NULL;
+}
+
 /*
  * Pruning evaluates all arms of an OR. Unless it needs the values of another plan node, it also runs
  * when the executor starts, and thus before the guards of a join or of an outer query.
@@ -82,7 +104,8 @@ static bool may_have_other_guard(const PlannerInfo *root, Node *condition, const
 		return true;
 	return has_parameter(condition, &(ParamKind){PARAM_EXTERN}) &&
 		   !has_parameter(condition, &(ParamKind){PARAM_EXEC}) &&
-		   (root->parent_root != NULL || (root->hasPseudoConstantQuals && guards == NIL));
+		   (root->parent_root != NULL || (root->hasPseudoConstantQuals && guards == NIL)) &&
+		   statement_tests_parameter(root);
 }
 
 static bool has_shards(Oid relid)
