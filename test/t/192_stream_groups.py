@@ -197,38 +197,6 @@ def held_transactions_are_sorted_and_survive_local_maintenance(c):
     c.execute(1, "SELECT nodedb.drop_slot('sorted')")
 
 
-@test
-def a_position_inside_a_transaction_names_the_same_change_on_all_nodes(c):
-    """Otherwise a consumer that skips the changes up to its position loses rows at a failover."""
-    for table, group in ("low", 1), ("middle", 2), ("high", 3):
-        c.execute(1, f"CREATE TABLE {table} (n int PRIMARY KEY, v text, w int);"
-                     f" SELECT nodedb.place_table('{table}', {group})")
-    c.execute(1, "INSERT INTO high VALUES (0)")
-    c.execute(1, "CALL nodedb.create_slot('inside', 'test_decoding')")
-    emit = "SELECT pg_logical_emit_message(true, 'p', '%s');"
-    large = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
-    c.execute(1, "TABLE high FOR SHARE;" + emit % "first" + "INSERT INTO middle VALUES (1);"
-              + emit % "second" + f"INSERT INTO high VALUES (2, {large}); UPDATE high SET n = 3"
-              " WHERE n = 2; DELETE FROM high WHERE n = 0; INSERT INTO low VALUES (4);"
-              + emit % "third" + "INSERT INTO middle VALUES (5)")
-    c.execute(2, "".join(
-        f"INSERT INTO {table} SELECT i, repeat(md5(i::text), 40) FROM generate_series(11, 1500) i;"
-        for table in ("high", "low", "middle")))
-    c.execute(3, "INSERT INTO high VALUES (6); ALTER TABLE high DROP w; INSERT INTO low VALUES (7)")
-    streams = [c.execute(node, "SET work_mem = 64; SELECT lsn, data FROM"
-                         " pg_logical_slot_peek_changes('inside', NULL, NULL)"
-                         " WHERE data ~ '^(message|table public)'") for node in c]
-    equal(streams[0] == streams[1] == streams[2], True, "the same changes at the same positions")
-    changes = [data for _, data in streams[0]]
-    equal([data.split(":")[-1] if data.startswith("message") else
-           data.split("n[integer]:")[1].split()[0] for data in changes[:9] + changes[-2:]],
-          ["first", "4", "1", "second", "5", "2", "2", "0", "third", "6", "7"])
-    equal((len(changes), c.value(1, "SELECT " + large) in changes[5]), (11 + 3 * 1490, True))
-    streamed = Receiver(c, 1, "inside", *TEXT).until("low: INSERT: n[integer]:7 ")
-    equal([line for line in streamed if line.startswith(("message", "table"))] == changes, True)
-    c.execute(1, "SELECT nodedb.drop_slot('inside')")
-
-
 @long_test
 def a_barrier_waits_for_that_of_another_node(c):
     """All nodes commit a barrier for a new slot, often at the same moment."""

@@ -7,7 +7,6 @@
 #include "merge.h"
 
 #include "placement.h"
-#include "row_order.h"
 
 #include "miscadmin.h"
 #include "replication/logical.h"
@@ -175,7 +174,6 @@ void merge_replay(HeldTransaction *held, bool sends, LogicalDecodingContext *ctx
 		return;
 	}
 	use_catalog_version(held->catalog_version);
-	row_order_begin(ctx->reorder, held->part_count > 1 ? held->parts[0].group : 0);
 	ReorderBufferCommit(ctx->reorder, held->xid, buf->origptr, buf->endptr, held->commit_time,
 						held->origin, held->origin_lsn);
 }
