@@ -7,6 +7,7 @@ import subprocess
 
 from harness import equal, fails, fixture, long_test, main, poll, setup, test
 from postgres import BIN
+from lock_sessions import Sessions
 import global_keys
 
 setup(nodes=2, init_options="data_groups => 3", conf=["nodedb.commit_timeout = 60000"])
@@ -29,6 +30,18 @@ def statements_behave_as_on_one_server(c):
 def sessions_of_one_node_exclude_each_other(c):
     global_keys.check_waits(c, 2, 2)
     global_keys.check_lost_locks(c, 2, 2)
+
+
+@test
+def a_writer_that_waits_for_a_row_holds_none_of_its_values(c):
+    for change in "DELETE FROM bill", "UPDATE bill SET id = 71":
+        c.execute(2, global_keys.RESET)
+        with Sessions(c) as sessions:
+            holder = sessions.on(2, "BEGIN; SELECT FROM bill WHERE id = 1 FOR UPDATE")
+            waiter = sessions.on(2, "BEGIN")
+            waiter.wait_for(holder, change + " WHERE id = 1 RETURNING id")
+            holder.run("UPDATE bill SET id = 70 WHERE id = 1; COMMIT")
+            equal(waiter.result(), [], change)
 
 
 @long_test

@@ -456,13 +456,43 @@ static void lock_global_value(Relation shard, uint64 table_hash, uint64 value)
 	remote_require(PLACEMENT_DEFAULT, lock_acquire_global_index());
 }
 
+static bool keeps_global_value(const RowCall *call, const ShardKey *part, TupleTableSlot *next)
+{
+	return call->values != NULL && next != NULL &&
+		   !old_values_differ(call->rel, part->index->atts, call->values, call->nulls,
+							  next->tts_values, next->tts_isnull);
+}
+
+/*
+ * The sessions of one node share a row's cluster lock, but not the lock of a global key's value. A
+ * change that waited in heap with that lock would deadlock with a holder of the row that changes the
+ * value too. So it gets heap's lock first. Returns false if the version has been replaced.
+ */
+static bool lock_heap_before_global_values(const RowCall *call, ItemPointer tid, LockTupleMode mode,
+										   TupleTableSlot *next)
+{
+	HeapTupleData version = {.t_self = *tid};
+	bool changes_value = false;
+	TM_FailureData failure;
+	TM_Result result;
+	Buffer buffer;
+	ListCell *cell;
+
+	foreach (cell, global_keys_of_shard(call->rel))
+		changes_value = changes_value || !keeps_global_value(call, lfirst(cell), next);
+	if (!changes_value || row_storage_is_remote(call->rel))
+		return true;
+	result = heap_lock_tuple(call->rel, &version, GetCurrentCommandId(true), mode, LockWaitBlock,
+							 false, &buffer, &failure);
+	ReleaseBuffer(buffer);
+	return result == TM_Ok;
+}
+
 static void lock_global_values(const RowCall *call, const ShardKey *part, TupleTableSlot *next)
 {
 	uint64 value;
 
-	if (call->values != NULL && next != NULL &&
-		!old_values_differ(call->rel, part->index->atts, call->values, call->nulls,
-						   next->tts_values, next->tts_isnull))
+	if (keeps_global_value(call, part, next))
 		return;
 	if (call->values != NULL && old_values_hash(call->rel, part->index, call->values, call->nulls,
 												&value) == OLD_VALUE_HASHED)
@@ -668,6 +698,7 @@ List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row
 {
 	RowCall call;
 	List *new_values = NIL;
+	LockTupleMode mode;
 	bool keys_change;
 
 	if (!needs_locks(rel))
@@ -682,7 +713,8 @@ List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row
 		call.postponed = &new_values;
 	read_version(&call, tid);
 	keys_change = call.values != NULL && changes_key(&call, row);
-	if (lock_if_current(&call, tid, keys_change ? LockTupleExclusive : LockTupleNoKeyExclusive))
+	mode = keys_change ? LockTupleExclusive : LockTupleNoKeyExclusive;
+	if (lock_if_current(&call, tid, mode) && lock_heap_before_global_values(&call, tid, mode, row))
 		lock_values(&call, row, keys_change);
 	end_call(&call);
 	return new_values;
@@ -709,7 +741,8 @@ void row_locks_before_delete(Relation rel, ItemPointer tid)
 	}
 	begin_call(&call, rel);
 	read_version(&call, tid);
-	if (lock_if_current(&call, tid, LockTupleExclusive))
+	if (lock_if_current(&call, tid, LockTupleExclusive) &&
+		lock_heap_before_global_values(&call, tid, LockTupleExclusive, NULL))
 		lock_values(&call, NULL, true);
 	end_call(&call);
 }
