@@ -31,6 +31,7 @@
 #include "online.h"
 
 #include "state/applier/index_notes.h"
+#include "state/replica/move_state.h"
 #include "state/replica/replicas.h"
 #include "util/rights.h"
 
@@ -962,6 +963,8 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 
 		blocks |= l->waitLockMode == AccessExclusiveLock && l->locktag.locktag_type == LOCKTAG_RELATION && l->locktag.locktag_field1 == MyDatabaseId &&
 			is_ours(c, l->locktag.locktag_field2);
+		blocks |= l->waitLockMode != NoLock && l->locktag.locktag_type == LOCKTAG_VIRTUALTRANSACTION &&
+			l->locktag.locktag_field1 == pg_vxid_backend(MyProc) && move_is_blocked_by_self();
 	}
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(c->row_cx);

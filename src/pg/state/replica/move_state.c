@@ -369,3 +369,14 @@ NdStatus move_find_entry(NdGroupId group, uint64 index, StorePosition *position,
 	*term = lookup->part.term;
 	return lookup->status;
 }
+
+bool move_is_blocked_by_self(void)
+{
+	VirtualTransactionId own;
+
+	GET_VXID_FROM_PGPROC(own, *MyProc);
+	for (size_t group = 0; group < lengthof(move_shared->groups); group++)
+		if (VirtualTransactionIdEquals(move_shared->groups[group].blocker, own))
+			return true;
+	return false;
+}

@@ -175,4 +175,10 @@ extern void move_await_raft_worker(pg_atomic_uint32 *answered, uint32 asked);
 extern NdStatus move_find_entry(NdGroupId group, uint64 index, StorePosition *position,
 								uint64 *term);
 
+/*
+ * Whether this transaction has made the mover's last attempt to lock a group's tables fail. The mover
+ * then waits for the transaction, and not for a table.
+ */
+extern bool move_is_blocked_by_self(void);
+
 #endif
