@@ -363,7 +363,12 @@ void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_f
 {
 }
 
-void row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
+List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row)
+{
+	return NIL;
+}
+
+void row_locks_after_update(Relation rel, TM_Result result, List *new_values)
 {
 }
 

@@ -644,7 +644,7 @@ static void hear_health(void *ctx, const WireHealth *h)
 static void test_health(void **state)
 {
 	static const uint8_t golden[] = {0x62, 20, 8, 1, 16, 2, 24, 3, 32, 4, 40, 5, 48, 6, 56, 7, 64, 8, 72, 1, 80, 1};
-	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0, 0, 0, 0, false, false, false, false, 0, 0, {0}, false, false};
+	WireHealth	h = {1, 2, 3, 4, 5, 6, 7, 8, true, true, 0, 0, 0, 0, false, false, false, false, 0, 0, {0}, false, false, false};
 	NdBuf		buf;
 
 	(void) state;
