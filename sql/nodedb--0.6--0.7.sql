@@ -733,6 +733,31 @@ COMMENT ON FUNCTION abandon_cluster IS
 	'force, it accepts damaged tables and unapplied entries.';
 REVOKE ALL ON FUNCTION abandon_cluster FROM PUBLIC;
 
+-- ---- table comparison (src/pg/operate/compare/README.md) ----
+
+-- A digest is right if a majority reports it, or if a node that reported it has won a vote and then
+-- added a row for the other node.
+CREATE OR REPLACE VIEW differing_ranges AS
+	SELECT CASE WHEN 2 * count(*) OVER (PARTITION BY number, digest) >
+					 greatest(2, coalesce(
+						(SELECT nullif(count(*), 0) FROM show_replicas() r
+						 WHERE replication_factor() IS NOT NULL AND r.group_id > 1
+							   AND r.state IN ('ready', 'leaving')
+							   AND r.group_id = (SELECT table_group(c.oid) FROM pg_class c
+												 JOIN pg_namespace s ON s.oid = c.relnamespace
+												 WHERE s.nspname = schema::name
+													   AND c.relname = table_name::name)),
+						(SELECT count(*) FROM nodes n
+						 WHERE n.role = 'voter' AND NOT show_witness(n.node_id))))
+					 OR EXISTS (SELECT FROM differences added JOIN differences winner USING (number)
+								WHERE number = d.number AND added.node_id = d.other_node
+									  AND winner.node_id = added.other_node
+									  AND winner.found_at < added.found_at
+									  AND winner.digest = d.digest AND d.error IS NULL)
+				THEN other_node ELSE node_id END AS node_id,
+		   number, schema, table_name, after, up_to, found_at
+	FROM differences d;
+
 -- ---- row estimates ----
 
 -- With the default of 1,000 rows, the views that join these functions would be compiled with JIT.

@@ -176,6 +176,38 @@ def what_a_busy_node_has_missed_is_read_again(c):
 
 @needs(a_row_that_differs_is_found)
 @test
+def a_lone_report_does_not_blame_its_healthy_node(c):
+    """Node 3 asks, node 2 misses the ranges, and node 3 is repaired before the second read."""
+    def pid_of(node, worker):
+        return int(poll("the " + worker, lambda: c.value(
+            node, "SELECT pid FROM pg_stat_activity WHERE backend_type = $1"
+                  " AND datname = current_database()", "nodedb " + worker)))
+
+    def repair_during_the_roll_call():
+        try:
+            comparer = pid_of(3, "comparer")
+            poll("the roll call", lambda: c.value(
+                1, "SELECT after = '{NULL}' FROM nodedb.comparison") == "t", 120)
+            stop_when_idle(comparer)
+        finally:
+            os.kill(reader, signal.SIGCONT)
+        try:
+            poll("the repairs", lambda: c.value(3, """
+                SELECT count(*) FROM nodedb.differing_tables
+                WHERE node_id = 3 AND repaired_at > $1""", began) == "3", 120)
+        finally:
+            os.kill(comparer, signal.SIGCONT)
+    c.execute(1, "SELECT nodedb.transfer_leadership(1, 3)")
+    change_rows(c, 3)
+    began, reader = c.value(3, "SELECT now()"), pid_of(2, "reader")
+    stop_when_idle(reader)
+    a_round(c, repair_during_the_roll_call)
+    equal({node for node, _ in differences(c)}, {"node3"})
+    c.leave_broken("only a rebuild repairs the large objects of node 3")
+
+
+@needs(a_row_that_differs_is_found)
+@test
 def a_damaged_page_of_the_node_that_asks_is_found(c):
     """The tables behind it are compared all the same."""
     change_rows(c, 3)
@@ -189,7 +221,13 @@ def a_damaged_page_of_the_node_that_asks_is_found(c):
     c.start(3)
     c.wait_ready()
     c.execute(1, "SELECT nodedb.transfer_leadership(1, 3)")
-    number = a_round(c)
+    # After a repair, a node that has missed the range would find nothing to report.
+    stop_applier(c, 3, "repair-begin")
+    try:
+        number = a_round(c)
+    finally:
+        stop_applier(c, 3, "")
+        release(c, 3, "repair-begin")
     equal(c.execute(1, "SELECT node_id, table_name, error LIKE 'invalid page%'"
                        " FROM nodedb.differences WHERE round = $1 AND table_name IN"
                        " ('busy', 'total') ORDER BY 2, 1", number),

@@ -189,7 +189,8 @@ static void query_answer_of(const Ballot *ballot, int32 node)
 
 /*
  * A difference is attributed to the node that has reported it, unless a majority has. If that node
- * proves right, the one that it was compared with must hold a vote too.
+ * proves right, the one that it was compared with must hold a vote too, and takes the blame. A node
+ * that has other wrong ranges may agree only because it has meanwhile repaired the whole table.
  */
 static void suspect_other_node(const Ballot *ballot)
 {
@@ -200,9 +201,12 @@ static void suspect_other_node(const Ballot *ballot)
 		" FROM nodedb.differences f JOIN nodedb.votes v USING (schema, table_name)"
 		" WHERE v.asked_by = $1 AND f.node_id = $1 AND f.error IS NULL"
 		" AND f.number IN (SELECT d.number" UNREPAIRED_RANGES " AND node_id = $1)"
-		" AND (SELECT digest FROM nodedb.vote_answers a WHERE node_id = $1 AND " OF_THIS_VOTE ")"
+		" AND ((SELECT digest FROM nodedb.vote_answers a WHERE node_id = $1 AND " OF_THIS_VOTE ")"
 		" IS DISTINCT FROM (SELECT digest FROM nodedb.vote_answers a"
-		"  WHERE node_id = f.other_node AND " OF_THIS_VOTE ") ON CONFLICT DO NOTHING",
+		"  WHERE node_id = f.other_node AND " OF_THIS_VOTE ")"
+		" OR (f.other_node, f.schema, f.table_name) IN"
+		"  (SELECT node_id, schema, table_name FROM nodedb.differing_ranges))"
+		" ON CONFLICT DO NOTHING",
 		0);
 }
 
