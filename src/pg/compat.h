@@ -222,6 +222,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #define pg_walwriter_latch() (&ProcGlobal->walwriterLatch)
 #define pg_set_analyzed_column(stats, column, target) \
 	((stats)->attr = memcpy(palloc(ATTRIBUTE_FIXED_PART_SIZE), column, ATTRIBUTE_FIXED_PART_SIZE))
+#define pg_decoded_row ReorderBufferTupleBuf /* a row in a ReorderBufferChange */
+#define pg_decoded_tuple(row) (&(row)->tuple)
 #else
 #define pg_walwriter_latch() ((Latch **) NULL) /* woken only when there is work */
 #define pg_wait_event(name) WaitEventExtensionNew(name)
@@ -258,9 +260,15 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
  */
 #define pg_proposes() (disable_timeout(TRANSACTION_TIMEOUT, false), TransactionTimeoutPending = false)
 #define pg_set_analyzed_column(stats, column, target) ((stats)->attstattarget = (target))
+#define pg_decoded_row HeapTupleData
+#define pg_decoded_tuple(row) (row)
 #endif
 
 /* ---- 15 to 17: features added in 18 ---- */
+
+#if PG_VERSION_NUM < 180000
+#define RBTXN_IS_PREPARED RBTXN_PREPARE
+#endif
 #if PG_VERSION_NUM < 180000
 #define pg_noreturn pg_attribute_noreturn()
 #define pg_show_process() pgstat_bestart()

@@ -234,6 +234,10 @@ void compare_row_applied(Relation rel, TupleTableSlot *slot)
 {
 }
 
+void wal_mark_as_schema_change(void)
+{
+}
+
 void wal_mark_row_applied(Relation rel)
 {
 }

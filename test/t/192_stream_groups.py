@@ -3,6 +3,7 @@
 same positions. A consumer can therefore fail over, and receives each change exactly once."""
 import json
 import os
+import re
 import signal
 import subprocess
 import threading
@@ -195,6 +196,84 @@ def held_transactions_are_sorted_and_survive_local_maintenance(c):
     equal(streams[0] == streams[1], True, "the same stream on both nodes")
     equal(sum("c" * 3000 in line for line in streams[0]), 1)
     c.execute(1, "SELECT nodedb.drop_slot('sorted')")
+
+
+@test
+def a_position_inside_a_transaction_names_the_same_change_on_all_nodes(c):
+    """Otherwise a consumer that skips the changes up to its position loses rows at a failover."""
+    for table, group in ("low", 1), ("middle", 2), ("high", 3):
+        c.execute(1, f"CREATE TABLE {table} (n int PRIMARY KEY, v text, w int);"
+                     f" SELECT nodedb.place_table('{table}', {group})")
+    c.execute(1, "INSERT INTO high VALUES (0)")
+    c.execute(1, "CALL nodedb.create_slot('inside', 'test_decoding')")
+    emit = "SELECT pg_logical_emit_message(true, 'p', '%s');"
+    large = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 500) i)"
+    c.execute(1, "TABLE high FOR SHARE;" + emit % "first" + "INSERT INTO middle VALUES (1);"
+              + emit % "second" + f"INSERT INTO high VALUES (2, {large}); UPDATE high SET n = 3"
+              " WHERE n = 2; DELETE FROM high WHERE n = 0; INSERT INTO low VALUES (4);"
+              + emit % "third" + "INSERT INTO middle VALUES (5)")
+    c.execute(2, "".join(
+        f"INSERT INTO {table} SELECT i, repeat(md5(i::text), 40) FROM generate_series(11, 1500) i;"
+        for table in ("high", "low", "middle")))
+    c.execute(3, "INSERT INTO high VALUES (6); ALTER TABLE high DROP w; INSERT INTO low VALUES (7)")
+    streams = [c.execute(node, "SET work_mem = 64; SELECT lsn, data FROM"
+                         " pg_logical_slot_peek_changes('inside', NULL, NULL)"
+                         " WHERE data ~ '^(message|table public)'") for node in c]
+    equal(streams[0] == streams[1] == streams[2], True, "the same changes at the same positions")
+    changes = [data for _, data in streams[0]]
+    equal([data.split(":")[-1] if data.startswith("message") else
+           data.split("n[integer]:")[1].split()[0] for data in changes[:9] + changes[-2:]],
+          ["first", "4", "1", "second", "5", "2", "2", "0", "third", "6", "7"])
+    equal((len(changes), c.value(1, "SELECT " + large) in changes[5]), (11 + 3 * 1490, True))
+    streamed = Receiver(c, 1, "inside", *TEXT).until("low: INSERT: n[integer]:7 ")
+    equal([line for line in streamed if line.startswith(("message", "table"))] == changes, True)
+    c.execute(1, "SELECT nodedb.drop_slot('inside')")
+
+
+def peek_everywhere(c, slot):
+    """Return the changes, which must have the same positions on all nodes."""
+    streams = [c.execute(node, "SELECT lsn, data FROM pg_logical_slot_peek_changes($1, NULL, NULL)"
+                               " WHERE data ~ '^(message|table public)'", slot) for node in c]
+    equal(streams[1], streams[0])
+    equal(streams[2], streams[0])
+    return [data.removeprefix("table public.") for _, data in streams[0]]
+
+
+def create_in_groups(c, prefix, columns):
+    for group in 1, 2, 3:
+        c.execute(1, f"CREATE TABLE {prefix}{group} ({columns});"
+                     f" SELECT nodedb.place_table('{prefix}{group}', {group})")
+
+
+@test
+def postponed_rows_keep_the_schema_of_their_commit(c):
+    """The later schema changes are in the same batch, because no consumer asks for a barrier."""
+    c.execute(1, "CREATE TYPE state AS ENUM ('old')")
+    create_in_groups(c, "later", "a text, b state")
+    c.execute(1, "CALL nodedb.create_slot('later', 'test_decoding')")
+    c.execute(1, "".join(f"INSERT INTO later{group} VALUES ('1', 'old');" for group in (3, 2, 1)))
+    c.execute(2, "ALTER TYPE state RENAME VALUE 'old' TO 'new'")
+    c.execute(2, "ALTER TABLE later2 ALTER a TYPE int USING 7; DROP TABLE later3")
+    c.execute(3, "INSERT INTO later2 VALUES (2, 'new'); INSERT INTO later1 VALUES ('2', 'new')")
+    equal(peek_everywhere(c, "later"),
+          [f"later{group}: INSERT: a[text]:'1' b[state]:'old'" for group in (1, 2, 3)]
+          + ["later1: INSERT: a[text]:'2' b[state]:'new'",
+             "later2: INSERT: a[integer]:2 b[state]:'new'"])
+    c.execute(1, "SELECT nodedb.drop_slot('later')")
+
+
+@test
+def rows_are_sorted_beside_truncations_and_local_commands(c):
+    create_in_groups(c, "t", "n int")
+    c.execute(1, "CALL nodedb.create_slot('beside', 'test_decoding')")
+    rows = "INSERT INTO t3 VALUES ({0}); INSERT INTO t1 VALUES ({0}); INSERT INTO t2 VALUES ({0});"
+    for command in ("CREATE TEMP TABLE scratch (n int) ON COMMIT DROP", "ANALYZE t3", "TRUNCATE t2",
+                    "TRUNCATE t2, t3", "SAVEPOINT s; ALTER TABLE t3 ADD m int; ROLLBACK TO s"):
+        c.execute(1, f"BEGIN; {rows.format(1)} {command}; {rows.format(2)} COMMIT")
+    changes = [re.sub(r"\D", "", change) for change in peek_everywhere(c, "beside")]
+    by_group = "11 12 21 22 31 32 "  # the table and the value, or the truncated tables
+    equal(changes, (by_group * 2 + "11 12 21 2 22 31 32 11 21 31 23 12 22 32 " + by_group).split())
+    c.execute(1, "SELECT nodedb.drop_slot('beside')")
 
 
 @long_test

@@ -28,6 +28,7 @@
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "state/commit/notifications.h"
+#include "state/commit/wal_mark.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
@@ -463,6 +464,7 @@ static void run_utility(ApplyBody *a, NdReader *r)
 	visits_before_schema_change();
 	held_rows_begin_schema_change();
 	apply_index_begin_schema_change();
+	wal_mark_as_schema_change();
 	at_rows = false;
 	ddl_apply((const char *) r->p, nd_reader_left(r));
 	at_rows = true;

@@ -272,7 +272,7 @@ typedef struct Route
 	StringInfoData path;		/* the last 'P', whole */
 	uint64		paths;
 	uint64	   *path_sent;		/* of each part: which one it has */
-	uint32		highest_part;	/* that has a record so far */
+	uint32		highest_part;	/* that has a change so far */
 } Route;
 
 static void send_record(Route *r, uint32 part, char op, const uint8 *number, Size number_len, const char *rest, Size rest_len)
@@ -316,7 +316,8 @@ static void route_record(Route *r, const char *data, Size len)
 	if (reader.failed || number >= r->n_relations)
 		elog(ERROR, "nodedb: a record of the write set names table " UINT64_FORMAT ", which is not announced", number);
 	part = r->part_of[r->groups[number]];
-	r->highest_part = Max(r->highest_part, part);
+	if (op != 'R' && op != 'L' && op != 'T')	/* a change stream shows none of these */
+		r->highest_part = Max(r->highest_part, part);
 	if (op == 'R')
 		r->numbers[number] = r->next_number[part]++;
 	else if (r->path_sent[part] != r->paths)

@@ -107,6 +107,7 @@ static struct
 	bool		joined;			/* value keys have become one of their table */
 	bool		has_utility;	/* or had, before a rollback to a savepoint */
 	bool		has_emptied;	/* likewise */
+	uint64		first_utility_end;	/* in the body, or 0 if it has no utility record */
 	bool		changes_reference;	/* likewise */
 	uint32		n_reference_locks;	/* including those that were rolled back */
 	uint64		reference_locks[REFERENCE_LOCKS_MAX];	/* their hashes */
@@ -185,6 +186,8 @@ static void cut_back(const Mark *mark)
 		ws.spilled = mark->body_len;
 		ws.len = 0;
 	}
+	if (mark->body_len < ws.first_utility_end)
+		ws.first_utility_end = 0;
 	ws.n_keys = mark->n_keys;
 	ws.n_row_keys = mark->n_row_keys;
 	ws.n_value_keys = mark->n_value_keys;
@@ -229,6 +232,7 @@ void writeset_reset(void)
 	ws.n_ops = 0;
 	ws.lock_end = 0;
 	ws.has_utility = false;
+	ws.first_utility_end = 0;
 	ws.has_emptied = false;
 	ws.changes_reference = false;
 	ws.n_reference_locks = ws.first_reference_lock = 0;
@@ -265,6 +269,11 @@ void writeset_reset(void)
 bool writeset_has_utility(void)
 {
 	return ws.has_utility;
+}
+
+bool writeset_changes_schema(void)
+{
+	return ws.first_utility_end != 0;
 }
 
 void writeset_keep_whole(void)
@@ -654,6 +663,8 @@ void writeset_utility(const char *data, Size len)
 	ws.command_running = true;
 	put(data, len);
 	record_end();
+	if (ws.first_utility_end == 0)
+		ws.first_utility_end = writeset_body_len();
 }
 
 void writeset_notification(const char *channel, const char *payload)

@@ -60,6 +60,7 @@
 extern NdNodeId (*writeset_remote_place) (NdGroupId group);
 
 extern bool writeset_has_utility(void);		/* a utility command is, or was, among them */
+extern bool writeset_changes_schema(void);	/* one is among them, and was not rolled back */
 /* Treat the transaction as if it had a utility command: a part in every group, and the whole body in the first. */
 extern void writeset_keep_whole(void);
 extern bool writeset_has_emptied(void);		/* a 'Z' record is, or was, among them */

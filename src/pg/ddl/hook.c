@@ -55,6 +55,7 @@
 #include "type_oids.h"
 
 #include "hooks.h"
+#include "state/commit/wal_mark.h"
 #include "state/member/cluster_version.h"
 #include "state/member/databases.h"
 #include "locks/waiting.h"
@@ -580,7 +581,10 @@ run_schema_command(void *arg)
 	{
 		ddl_refuse_alone(c);
 		if (c->scope == DDL_CLUSTER)
+		{
 			c->scope = DDL_NODE;
+			wal_mark_as_schema_change();
+		}
 	}
 	if (c->scope == DDL_PASS)
 		note_others(c->stmt);

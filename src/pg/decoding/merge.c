@@ -7,6 +7,7 @@
 #include "merge.h"
 
 #include "placement.h"
+#include "row_order.h"
 
 #include "miscadmin.h"
 #include "replication/logical.h"
@@ -25,6 +26,8 @@ typedef struct HeldPart
 struct HeldTransaction
 {
 	TransactionId xid;
+	ReorderBufferTXN *txn; /* or NULL if PostgreSQL has decoded none of its records */
+	bool keeps_schema;
 	XLogRecPtr commit_lsn;
 	TimestampTz commit_time;
 	RepOriginId origin;
@@ -93,6 +96,21 @@ static void publish_catalog_changes(LogicalDecodingContext *ctx, XLogRecordBuffe
 		ReorderBufferCommitChild(ctx->reorder, xid, commit->subxacts[i], buf->origptr, buf->endptr);
 }
 
+/*
+ * PostgreSQL passes the catalog snapshot of each later commit to all transactions that have not
+ * ended, except prepared ones. Postponed rows (row_order.h) must not be decoded with such a snapshot.
+ */
+static ReorderBufferTXN *freeze_snapshot(ReorderBuffer *buffer, TransactionId xid)
+{
+	/* This is the only public function that looks up a transaction. It leaves it in a cache. */
+	if (!ReorderBufferXidHasBaseSnapshot(buffer, xid))
+		return NULL;
+	if (buffer->by_txn_last_xid != xid)
+		elog(ERROR, "nodedb: could not find the decoded transaction %u", xid);
+	buffer->by_txn_last_txn->txn_flags |= RBTXN_IS_PREPARED;
+	return buffer->by_txn_last_txn;
+}
+
 static void append_part(HeldTransaction *held, const WalMark *mark)
 {
 	HeldPart *part = &held->parts[held->part_count++];
@@ -119,6 +137,8 @@ void merge_hold(LogicalDecodingContext *ctx, XLogRecordBuffer *buf,
 
 	publish_catalog_changes(ctx, buf, commit);
 	held->xid = XLogRecGetXid(buf->record);
+	held->txn = freeze_snapshot(ctx->reorder, held->xid);
+	held->keeps_schema = marks[0].keeps_schema;
 	held->commit_lsn = marks[0].is_barrier ? InvalidXLogRecPtr : buf->origptr;
 	held->commit_time = has_origin ? commit->origin_timestamp : commit->xact_time;
 	held->origin = XLogRecGetOrigin(buf->record);
@@ -168,12 +188,16 @@ static bool is_filtered(LogicalDecodingContext *ctx, RepOriginId origin)
 void merge_replay(HeldTransaction *held, bool sends, LogicalDecodingContext *ctx,
 				  XLogRecordBuffer *buf)
 {
+	if (held->txn != NULL)
+		held->txn->txn_flags &= ~RBTXN_IS_PREPARED;
 	if (!sends || is_filtered(ctx, held->origin))
 	{
 		ReorderBufferForget(ctx->reorder, held->xid, buf->origptr);
 		return;
 	}
 	use_catalog_version(held->catalog_version);
+	row_order_begin(ctx->reorder,
+					held->part_count > 1 && held->keeps_schema ? held->parts[0].group : 0);
 	ReorderBufferCommit(ctx->reorder, held->xid, buf->origptr, buf->endptr, held->commit_time,
 						held->origin, held->origin_lsn);
 }

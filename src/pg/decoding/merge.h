@@ -7,7 +7,7 @@
  * transaction of the lowest group, unless that transaction is not yet first in all its groups. The
  * barrier comes last. Transactions are numbered backward from the barrier's number.
  *
- * To PostgreSQL, a transaction that is held back looks like one that is still running, and that
+ * To PostgreSQL, a transaction that is held back looks like one that is prepared, and that
  * commits at the barrier's LSN. Its changes can spill to disk, and the slot retains its WAL.
  *
  * Invariants:

@@ -37,6 +37,7 @@
 #include "state/member/serving.h"
 #include "state/commit/turnstile.h"
 #include "state/commit/voided.h"
+#include "state/commit/wal_mark.h"
 #include "conflict.h"
 #include "notify.h"
 #include "read.h"
@@ -1144,6 +1145,8 @@ commit_without_entry(void)
 static void
 insert_ledger_rows(const TxnPart *parts, uint32 n)
 {
+	if (writeset_changes_schema())
+		wal_mark_as_schema_change();
 	if (n == 1)
 	{
 		tx.index = nodedb_my_slot()->index;

@@ -13,7 +13,9 @@
 #include "storage/proc.h"
 
 #define MAGIC UINT64CONST(0x6b72616d62646e20)
-#define BARRIER_FLAG (UINT64CONST(1) << 32) /* in `group` */
+/* Flags in `group` */
+#define BARRIER_FLAG (UINT64CONST(1) << 32)
+#define KEEPS_SCHEMA_FLAG (UINT64CONST(1) << 33)
 
 typedef struct Mark
 {
@@ -23,6 +25,7 @@ typedef struct Mark
 } Mark;
 
 static LocalTransactionId barrier_lxid = InvalidLocalTransactionId;
+static LocalTransactionId schema_change_lxid = InvalidLocalTransactionId;
 
 /* A position must never exceed the LSN that it stands for (util/position.h). */
 static XLogRecPtr wal_needed(uint64 index)
@@ -51,6 +54,11 @@ void wal_mark_as_barrier(void)
 	barrier_lxid = pg_lxid(MyProc);
 }
 
+void wal_mark_as_schema_change(void)
+{
+	schema_change_lxid = pg_lxid(MyProc);
+}
+
 void wal_mark_row_applied(Relation rel)
 {
 	if (strcmp(RelationGetRelationName(rel), "stream_barrier") == 0 &&
@@ -66,6 +74,8 @@ void wal_mark(NdGroupId group, uint64 index)
 		return;
 	if (barrier_lxid == pg_lxid(MyProc))
 		mark.group |= BARRIER_FLAG;
+	if (schema_change_lxid != pg_lxid(MyProc))
+		mark.group |= KEEPS_SCHEMA_FLAG;
 	if (group == PLACEMENT_DEFAULT && XactLastRecEnd < wal_needed(index))
 		(void) RequestXLogSwitch(true);
 	XLogBeginInsert();
@@ -82,8 +92,9 @@ bool wal_mark_read(XLogReaderState *reader, WalMark *out)
 		XLogRecGetDataLen(reader) != sizeof(mark))
 		return false;
 	memcpy(&mark, XLogRecGetData(reader), sizeof(mark));
-	out->group = (NdGroupId) (mark.group & ~BARRIER_FLAG);
+	out->group = (NdGroupId) mark.group;
 	out->index = mark.index;
 	out->is_barrier = (mark.group & BARRIER_FLAG) != 0;
+	out->keeps_schema = (mark.group & KEEPS_SCHEMA_FLAG) != 0;
 	return mark.magic == MAGIC;
 }

@@ -18,13 +18,16 @@ typedef struct WalMark
 {
 	NdGroupId group;
 	uint64 index;
-	bool is_barrier; /* the transaction is a stream barrier (decoding/barrier.h) */
+	bool is_barrier;   /* the transaction is a stream barrier (decoding/barrier.h) */
+	bool keeps_schema; /* it is known to change no replicated object's definition */
 } WalMark;
 
 /* Write the mark in the transaction that commits the entry. Does nothing at a lower wal_level. */
 extern void wal_mark(NdGroupId group, uint64 index);
 /* Make the marks that the current transaction writes from now on say that it is a barrier. */
 extern void wal_mark_as_barrier(void);
+/* Likewise, that it changes the schema (decoding/row_order.h). */
+extern void wal_mark_as_schema_change(void);
 /* The applier calls this when it inserts or updates a row, so that it recognizes a barrier. */
 extern void wal_mark_row_applied(Relation rel);
 /*
