@@ -317,6 +317,19 @@ def a_deadlock_has_one_victim(c):
 
 
 @test
+def a_cycle_through_the_queue_of_a_value_has_no_victim(c):
+    """The neighbor has locked b = 2, but cannot insert it before the first session has ended."""
+    c.execute(1, "CREATE TABLE two_keys (a int PRIMARY KEY, b int UNIQUE)")
+    with Sessions(c) as s:
+        first = s.on(1, "BEGIN; INSERT INTO two_keys VALUES (1, 1)")
+        neighbor, remote = s.on(1), s.on(2)
+        neighbor.wait_for(first, "INSERT INTO two_keys VALUES (1, 2)")
+        remote.wait_for(neighbor, "INSERT INTO two_keys VALUES (3, 2)")
+        first.connection.send("INSERT INTO two_keys VALUES (4, 2); COMMIT")
+        equal([one.outcome() for one in (first, neighbor, remote)], ["ok", "23505", "23505"])
+
+
+@test
 def a_cycle_through_the_queue_of_a_table_has_no_victim(c):
     make_counters(c, "wanted")
     make_counters(c, "chain")

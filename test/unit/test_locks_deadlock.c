@@ -222,6 +222,26 @@ static void a_coarse_lock_is_passed(void **state)
 	expect("granted 31.3");
 }
 
+/* 22 waits for 21 in heap. 21 could share the value with it, but queues because 31 waits. */
+static void a_value_is_shared_out_of_turn_to_end_a_cycle(void **state)
+{
+	(void) state;
+	ask(22, 5, LOCKS_VALUE, 0);
+	kit_run();
+	ask(31, 5, LOCKS_VALUE, 0);
+	kit_run();
+	ask(21, 5, LOCKS_VALUE, 0);
+	kit_run();
+	add_wait(31, 1200, 1000);
+	add_wait(21, 1100, 1000);
+	add_wait(22, 1100, 1000);
+	expect_verdicts("");
+	add_edge(22, 21, LOCKS_EDGE_LOCAL);
+	expect_verdicts("pass 21");
+	locks_pass(locks_of(21), 1, 21);
+	expect("granted 21.1");
+}
+
 static void an_incomplete_table_lock_is_restarted(void **state)
 {
 	LockWait *origin = add_wait(21, 1100, 1000);
@@ -388,6 +408,7 @@ int main(void)
 		KIT_TEST(a_committing_holder_is_in_no_cycle),
 		KIT_TEST(a_local_cycle_is_left_to_postgresql_for_a_while),
 		KIT_TEST(a_coarse_lock_is_passed),
+		KIT_TEST(a_value_is_shared_out_of_turn_to_end_a_cycle),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
 		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
 		KIT_TEST(a_request_whose_number_is_not_published_yet_makes_no_victim),

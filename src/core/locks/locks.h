@@ -355,7 +355,7 @@ void locks_abandon(Locks *locks, NdGroupId group, LockOwnerId owner);
  * Returns whether an owner has ended.
  */
 bool locks_surrender(Locks *locks, uint32_t pid, bool aborted);
-/* From now on coarse locks do not make this owner wait. */
+/* From now on this owner waits neither for coarse locks nor for its own node's locks on values. */
 void locks_pass(Locks *locks, NdGroupId group, LockOwnerId owner);
 /* The table is locked here, or was busy for a LOCKS_NOWAIT request. `index` goes to the origin. */
 void locks_visited(Locks *locks, LockVisitId id, bool locked, uint64_t index);

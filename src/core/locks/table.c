@@ -5,7 +5,8 @@
  * 1. As in heap, a request waits only for holders. One that conflicts with no holder passes the
  *    waiters. When a lock is released, waiters are served oldest first.
  * 2. Requests of one node in one exclusive mode can hold a key together, because heap orders them
- *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do.
+ *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do. The
+ *    holder of a value may wait in heap for something else, so a cycle lets a neighbor pass.
  * 3. No request is granted while another node has a conflicting table grant that covers its key.
  * 4. A LOCKS_NOWAIT request is not refused because of a holder whose commit is in the log but not
  *    delivered yet: its client may have heard of that commit from another node.
@@ -40,6 +41,14 @@ static bool is_coarse(const Hold *hold)
 static bool same_node(const Hold *a, const Hold *b)
 {
 	return a->owner->session == b->owner->session && !locks__is_remote(a) && !locks__is_remote(b);
+}
+
+/* Invariant 2. */
+static bool can_share(const Hold *held, const Hold *want)
+{
+	return (same_node(held, want) || MUTANT(LOCKS_BATCH_ANY_NODE)) &&
+		   held->spec.mode == want->spec.mode && want->visits == NULL &&
+		   want->spec.mode != LOCKS_RANGE;
 }
 
 /* ---- indexes ---- */
@@ -145,9 +154,7 @@ static void count_blocker(void *ctx, const Hold *held, const Hold *want)
 	Blockers *blockers = ctx;
 
 	blockers->count++;
-	blockers->alike_count += (same_node(held, want) || MUTANT(LOCKS_BATCH_ANY_NODE)) &&
-							 held->spec.mode == want->spec.mode && want->visits == NULL &&
-							 want->spec.mode != LOCKS_RANGE;
+	blockers->alike_count += can_share(held, want);
 	blockers->committing_count += held->owner->by_counter.key != 0;
 	if (blockers->neighbor == 0 && locks__is_remote(want) && !is_coarse(held) && !is_coarse(want) &&
 		held->owner->session == want->owner->session && held->owner->by_counter.key == 0)
@@ -477,6 +484,7 @@ static void serve_hold(Hold *hold, uint64_t sweep)
 	Blockers blockers = {0};
 	bool nowait = (hold->spec.flags & LOCKS_NOWAIT) != 0;
 	bool in_batch = entry->sweep == sweep && entry->batch_count < BATCH_MAX;
+	bool passes = hold->owner->passes && hold->spec.mode == LOCKS_VALUE;
 
 	each_blocker(hold, count_blocker, &blockers);
 	if (blockers.count > 0 && nowait)
@@ -488,7 +496,7 @@ static void serve_hold(Hold *hold, uint64_t sweep)
 		return;
 	}
 	if (blockers.count > blockers.alike_count ||
-		(blockers.count > 0 && !in_batch && other_node_waits(hold)))
+		(blockers.count > 0 && !in_batch && !passes && other_node_waits(hold)))
 	{
 		tell_queued(hold, blockers.neighbor);
 		return;
@@ -691,12 +699,14 @@ typedef struct EdgeSink
 static void report_blocker(void *ctx, const Hold *held, const Hold *want)
 {
 	EdgeSink *sink = ctx;
+	bool is_soft = is_coarse(held) || is_coarse(want) ||
+				   (want->spec.mode == LOCKS_VALUE && can_share(held, want));
 	LockEdge edge = {.waiter_node = want->owner->session->channel.peer,
 					 .waiter_pid = locks_owner_pid(want->owner->by_id.key),
 					 .blocker_node = held->owner->session->channel.peer,
 					 .blocker_pid = locks_owner_pid(held->owner->by_id.key),
 					 .blocker_number = held->visits != NULL ? held->number : 0,
-					 .flags = is_coarse(held) || is_coarse(want) ? LOCKS_EDGE_COARSE : 0};
+					 .flags = is_soft ? LOCKS_EDGE_COARSE : 0};
 
 	if (sink->marked_round != 0 && (held->owner->session->marked_round != sink->marked_round ||
 									want->owner->session->marked_round != sink->marked_round))
