@@ -330,6 +330,28 @@ def a_cycle_through_the_queue_of_a_value_has_no_victim(c):
 
 
 @test
+def a_retry_that_has_locked_the_table_gives_way(c):
+    """One server would not have that lock, so the row's holder must not fail because of it."""
+    make_counters(c, "contested")
+    c.execute(1, """CREATE SEQUENCE attempts;
+        CREATE FUNCTION fail_at_first(id int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+            IF id = 2 AND nextval('attempts') <= 3 THEN RAISE serialization_failure; END IF;
+            RETURN 1; END $$""")
+    for node in 1, 2:
+        c.execute(1, "SELECT setval('attempts', 1, false); UPDATE contested SET n = 0")
+        with Sessions(c) as s:
+            holder = s.on(node, "SET deadlock_timeout = '10s';"
+                                " BEGIN; SELECT FROM contested WHERE id = 2 FOR UPDATE")
+            retrier = s.on(1, "RESET nodedb.statement_retries; SET nodedb.reserve_after = 1;"
+                              " SET deadlock_timeout = '1min'; SET enable_seqscan = off;"
+                              " SET enable_bitmapscan = off")
+            retrier.wait_for(holder, "UPDATE contested SET n = n + fail_at_first(id) WHERE id < 3")
+            holder.run("UPDATE contested SET n = n + 10 WHERE id = 2; COMMIT")
+            equal(retrier.outcome(), "ok")
+        equal(c.value(3, "SELECT n FROM contested WHERE id = 2"), "11")
+
+
+@test
 def a_cycle_through_the_queue_of_a_table_has_no_victim(c):
     make_counters(c, "wanted")
     make_counters(c, "chain")

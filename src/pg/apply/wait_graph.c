@@ -123,6 +123,15 @@ static long next_due_ms(const LockWait *wait, long age)
 	return age < wait->timeout_ms ? Min(next, wait->timeout_ms) : next;
 }
 
+/* PostgreSQL does not see a wait for another process's work, so the cycle's other members ask. */
+static long first_due_ms(const LockWait *wait)
+{
+	if (wait->kind == LOCK_WAIT_TABLE ||
+		(wait->timeout_ms == LOCKS_YIELDING && wait->kind != LOCK_WAIT_OTHER))
+		return next_due_ms(wait, 0);
+	return wait->timeout_ms;
+}
+
 static long request_deadlock_checks(long longest_ms)
 {
 	TimestampTz now = GetCurrentTimestamp();
@@ -145,8 +154,7 @@ static long request_deadlock_checks(long longest_ms)
 		schedule = &schedules[Max(0, pg_backend(proc))];
 		age = age_ms(&wait, now);
 		if (schedule->wait_id != wait.id)
-			*schedule = (CheckSchedule){
-				wait.id, wait.kind == LOCK_WAIT_TABLE ? next_due_ms(&wait, 0) : wait.timeout_ms};
+			*schedule = (CheckSchedule){wait.id, first_due_ms(&wait)};
 		if (age >= schedule->due_ms)
 		{
 			due = true;

@@ -25,6 +25,7 @@ static SubTransactionId began_in;
 static bool logged;
 static uint64 wait_count;
 static int published_timeout;
+static bool always_yields;
 
 static const char *awaited_object(void)
 {
@@ -53,7 +54,7 @@ static void publish_wait(void)
 	slot->blocker_pid = blocker_pid;
 	if (current.id == 0 ||
 		(current.timeout_ms != LOCKS_YIELDING && current.timeout_ms != LOCKS_PREFERRED))
-		slot->wait.timeout_ms = (uint32) DeadlockTimeout;
+		slot->wait.timeout_ms = always_yields ? LOCKS_YIELDING : (uint32) DeadlockTimeout;
 	slot->wait_pid = MyProcPid;
 	SpinLockRelease(&slot->lock);
 	published_timeout = DeadlockTimeout;
@@ -113,6 +114,14 @@ void lock_waiting_note_timeout(void)
 		publish_wait();
 }
 
+void lock_waiting_set_yielding(bool yields)
+{
+	if (yields == always_yields || (yields && !cluster_runs_0_7()))
+		return;
+	always_yields = yields;
+	publish_wait();
+}
+
 void lock_waiting_note_row(const LockSpec *spec)
 {
 	LockSlot *slot = lock_events_slot();
@@ -145,7 +154,7 @@ static void raise_if_victim(void)
 {
 	if (!lock_waiting_take_verdict(LOCKS_VICTIM))
 		return;
-	if (current.timeout_ms != LOCKS_YIELDING)
+	if (current.timeout_ms != LOCKS_YIELDING && !always_yields)
 		pgstat_report_deadlock();
 	ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
 					errdetail(DEADLOCK_DETAIL " Process %d was waiting for %s.", MyProcPid,

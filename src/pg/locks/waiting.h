@@ -43,6 +43,8 @@ extern bool lock_waiting_take_verdict(LockVerdict verdict);
 extern long lock_waiting_elapsed_ms(void);
 /* Tells the guard this session's deadlock_timeout, for waits in PostgreSQL's lock manager. */
 extern void lock_waiting_note_timeout(void);
+/* While this is set, the backend is the victim of every deadlock that it is in. */
+extern void lock_waiting_set_yielding(bool yields);
 /* Names the row for nodedb.locks, in case heap makes this backend wait for it. An index builder names its table in a table mode. */
 extern void lock_waiting_note_row(const LockSpec *spec);
 /* Adds a detail to the 40P01 of a victim that was waiting in PostgreSQL's lock manager. */

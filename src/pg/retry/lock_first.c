@@ -8,6 +8,7 @@
 
 #include "locks/owner.h"
 #include "locks/tables.h"
+#include "locks/waiting.h"
 #include "session/read.h"
 #include "session/session.h"
 
@@ -39,6 +40,7 @@ static void lock_latest_version(Relation rel, const LockedRow *row, Snapshot sna
 
 static void lock_tables(const FirstLocks *first)
 {
+	lock_waiting_set_yielding(true);
 	for (int i = 0; i < first->count; i++)
 		if (first->rows[i].mode >= LockTupleNoKeyExclusive)
 			(void) table_locks_acquire(first->rows[i].relid, ShareRowExclusiveLock,
@@ -71,4 +73,9 @@ void lock_first_take(const FirstLocks *first, bool whole_tables)
 	PopActiveSnapshot();
 	UnregisterSnapshot(snapshot);
 	read_take_first_snapshot();
+}
+
+void lock_first_end(void)
+{
+	lock_waiting_set_yielding(false);
 }

@@ -20,7 +20,10 @@ extern void lock_first_note(FirstLocks *first);
 /*
  * In the next attempt's transaction, before it has a snapshot. Rows that are gone are skipped. An
  * attempt ends at the first changed row, so for many hot rows `whole_tables` excludes all writers.
+ * Other transactions do not expect those locks, so the attempt is then the victim of any deadlock.
  */
 extern void lock_first_take(const FirstLocks *first, bool whole_tables);
+/* After each attempt, whatever its outcome. */
+extern void lock_first_end(void);
 
 #endif

@@ -345,6 +345,7 @@ run_attempts(Statement *s)
 		}
 		PG_END_TRY();
 		retry_watching = false;
+		lock_first_end();
 		submit_expect(false);
 		MemoryContextSwitchTo(s->context);
 		MemoryContextDelete(context);
