@@ -39,7 +39,8 @@ static LockTupleMode needed_mode(Relation rel, ItemPointer tid, TupleTableSlot *
 
 /*
  * Heap would follow an updated row and lock its newest version without the cluster's lock, and that
- * version may have another key. So the versions are followed here.
+ * version may have another key. So the versions are followed here. After a wait, heap would also lock
+ * the successors of the version, which only KEY SHARE needs: any other mode gets TM_Updated.
  */
 static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, CommandId cid, LockTupleMode mode,
 								   LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
@@ -48,6 +49,8 @@ static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snaps
 	bool		traversed = false;
 	TM_Result	result;
 
+	if (mode != LockTupleKeyShare)
+		flags &= ~TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;
 	for (;;)
 	{
 		ItemPointerData tried = version;
