@@ -8,7 +8,8 @@ import itertools
 
 from harness import LONG, equal, fails, main, poll, same_everywhere, setup, test
 from lock_sessions import (SECONDS, Load, Sessions, check_bulk_removal, check_deferred_removal,
-                           check_range_removal)
+                           check_order_of_searched_values, check_range_removal,
+                           check_upsert_of_replaced_row)
 from scenario import release, stopped
 from workers import paused
 
@@ -327,6 +328,35 @@ def a_cycle_through_the_queue_of_a_value_has_no_victim(c):
         remote.wait_for(neighbor, "INSERT INTO two_keys VALUES (3, 2)")
         first.connection.send("INSERT INTO two_keys VALUES (4, 2); COMMIT")
         equal([one.outcome() for one in (first, neighbor, remote)], ["ok", "23505", "23505"])
+
+
+@test
+def on_conflict_holds_no_later_value_while_it_waits(c):
+    check_order_of_searched_values(c, "searched", (3, 1, 2))
+
+
+@test
+def on_conflict_holds_no_deleted_row_while_it_waits(c):
+    check_upsert_of_replaced_row(c, "replaced", (1, 2, 3))
+
+
+@test
+def an_outdated_version_does_not_lock_its_successor_in_heap_alone(c):
+    """Heap would do that after waiting for a foreign key check of the version."""
+    make_counters(c, "parent")
+    c.execute(1, "CREATE TABLE child (id int REFERENCES parent)")
+    with Sessions(c) as s:
+        gate, locker = s.on(1, "SELECT pg_advisory_lock(9)"), s.on(1, "BEGIN")
+        near, far = (s.on(node, "BEGIN; INSERT INTO child VALUES (1)") for node in (1, 2))
+        locker.wait_for(gate, "SELECT n FROM parent WHERE id = (SELECT 1"
+                              " FROM pg_advisory_xact_lock(9)) FOR UPDATE")
+        c.execute(1, "UPDATE parent SET n = 7 WHERE id = 1")
+        gate.run("SELECT pg_advisory_unlock(9)")
+        for holder in near, far:
+            poll("the wait for the row", lambda holder=holder: locker.is_waiting_for(holder))
+            holder.run("COMMIT")
+        equal(locker.result(), [("7",)])
+        locker.run("COMMIT")
 
 
 @test

@@ -7,7 +7,7 @@ order two transactions shows as 40001.
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
 from lock_sessions import (Load, Sessions, check_bulk_removal, check_deferred_removal,
-                           check_range_removal)
+                           check_range_removal, check_upsert_of_replaced_row)
 from scenario import release, stop_applier
 from unprepared import unprepared
 
@@ -76,6 +76,13 @@ def do_nothing_waits_for_a_deletion_under_an_exclusion_constraint(c):
     make_counters(c, "booked")
     for nodes in (2, REMOTE), (REMOTE, 2):
         check_range_removal(c, "booked", *nodes)
+
+
+@test
+def on_conflict_holds_no_deleted_row_while_it_waits(c):
+    make_counters(c, "unread")
+    check_upsert_of_replaced_row(c, "replaced", (1, REMOTE, 2),
+                                 f"SELECT nodedb.place_table('%s', {GROUP})")
 
 
 @test

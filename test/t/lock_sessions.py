@@ -182,3 +182,39 @@ class Load:
             thread.join()
         if failure is None:
             equal(self.errors, [])
+
+
+def check_order_of_searched_values(c, table, nodes):
+    """ON CONFLICT searches `u` first, whereas an INSERT locks the primary key first."""
+    c.execute(1, f"CREATE TABLE {table} (id int, u int UNIQUE);"
+                 f" ALTER TABLE {table} ADD PRIMARY KEY (id)")
+    insert = f"INSERT INTO {table} VALUES (1, 1)"
+    for action, outcome in ("DO NOTHING", "ok"), ("(u) DO UPDATE SET id = 2", "23505"):
+        c.execute(1, f"DELETE FROM {table}")
+        with Sessions(c) as s:
+            holder, upserter, inserter = (s.on(node) for node in nodes)
+            holder.run(f"BEGIN; INSERT INTO {table} VALUES (9, 1)")
+            upserter.wait_for(holder, f"{insert} ON CONFLICT {action}")
+            inserter.wait_for(holder, insert)
+            holder.run("ROLLBACK")
+            equal((inserter.outcome(), upserter.outcome()), ("ok", outcome), action)
+
+
+def check_upsert_of_replaced_row(c, table, nodes, placement=None):
+    """The upsert has waited for the old row, and must not keep its lock from the new row's owner."""
+    c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int)")
+    if placement:
+        c.execute(1, placement % table)
+    insert, update = f"INSERT INTO {table} AS t VALUES (1, 0)", f"UPDATE {table} SET n = n + 1"
+    c.execute(1, insert)
+    with Sessions(c) as s:
+        remover, upserter, inserter = (s.on(node) for node in nodes)
+        remover.run(f"BEGIN; {update}")
+        upserter.wait_for(remover, f"{insert} ON CONFLICT (id) DO UPDATE SET n = t.n + 10")
+        remover.run(f"DELETE FROM {table}")
+        inserter.wait_for(remover, f"BEGIN; {insert}")
+        remover.run("COMMIT")
+        inserter.result()
+        poll("the upsert's second wait", lambda: upserter.is_waiting_for(inserter), SECONDS)
+        inserter.run(f"{update}; COMMIT")
+        equal((upserter.outcome(), c.value(1, f"SELECT n FROM {table}")), ("ok", "11"))

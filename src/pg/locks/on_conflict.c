@@ -70,7 +70,7 @@ static void lock_searched_value(IndexScanDesc scan, ScanKey keys, int key_count)
 	value = keys_value_or_null(index, values, nulls);
 	if (skipping_lxid == watching_lxid)
 		row_locks_before_skipping(scan->heapRelation, index->indexoid, values, nulls, value);
-	row_locks_before_value_search(scan->heapRelation, value);
+	row_locks_before_value_search(scan->heapRelation, index->indexoid, values, nulls, value);
 }
 
 /* Only DO NOTHING can use an exclusion constraint. */

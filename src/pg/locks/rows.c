@@ -13,6 +13,9 @@
  * 3. Provisional locks are the newest in the transaction's list: the row's, then those of values.
  * 4. They stay while their change is under way, although a function of an index may run a query or
  *    roll back a subtransaction meanwhile.
+ * 5. All changes lock a row's values in the same order. ON CONFLICT searches in another order, so it
+ *    gives up the values that it has searched for before it waits for one that may precede them.
+ *    It cannot do that for remote rows, global keys and exclusion constraints.
  */
 #include "rows.h"
 
@@ -50,6 +53,8 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
+#define SEARCHED_MAX 8 /* further values may break invariant 5 */
+
 static struct
 {
 	uint32 row_number; /* 0: none */
@@ -57,6 +62,10 @@ static struct
 	bool row_requested;	 /* prefetched, and not waited for yet */
 	uint32 first_value;	 /* no lock below this number is a provisional value; 0: there is none */
 	bool searches_value; /* the values are those that ON CONFLICT looks for */
+	int searched_count;	 /* of those that the insertion has not reached yet */
+	LockSpec searched[SEARCHED_MAX];
+	bool is_pinned;	 /* they cannot be given up, and are not listed */
+	bool is_refused; /* the insertion must begin again without them */
 } provisional;
 
 /* The nesting level of the change between lock_values() and row_locks_after(), or 0. */
@@ -90,6 +99,8 @@ static void release_values(void)
 		lock_owner_release(provisional.first_value, UINT32_MAX);
 	provisional.first_value = 0;
 	provisional.searches_value = false;
+	provisional.searched_count = 0;
+	provisional.is_pinned = provisional.is_refused = false;
 }
 
 static void release_row(void)
@@ -235,16 +246,22 @@ static bool is_current(Relation rel, ItemPointer tid)
 bool row_locks_find_latest(Relation rel, ItemPointer tid)
 {
 	TableScanDesc scan;
-	bool valid;
+	ItemPointerData tried = {0};
+	bool found = false;
 
 	if (row_storage_is_remote(rel))
 		return remote_row_find_latest(rel, tid);
 	scan = table_beginscan_tid(rel, SnapshotSelf);
-	valid = table_tuple_tid_valid(scan, tid);
-	if (valid)
+	/* A version can be replaced just after it was found. */
+	while (!found && table_tuple_tid_valid(scan, tid) &&
+		   (!ItemPointerIsValid(&tried) || !ItemPointerEquals(&tried, tid)))
+	{
+		tried = *tid;
 		heap_get_latest_tid(scan, tid);
+		found = is_current(rel, tid);
+	}
 	table_endscan(scan);
-	return valid && is_current(rel, tid);
+	return found;
 }
 
 bool row_locks_is_own_version(Relation rel, ItemPointer tid)
@@ -345,9 +362,50 @@ static bool acquire_value(Relation rel, NdGroupId group, const LockSpec *spec,
 	return lock_acquire(&wanted, &number);
 }
 
+/* Returns false if the value was not among those that ON CONFLICT has searched for. */
+static bool forget_searched(const LockSpec *spec)
+{
+	for (int i = 0; i < provisional.searched_count; i++)
+		if (provisional.searched[i].table == spec->table &&
+			provisional.searched[i].key == spec->key)
+		{
+			provisional.searched[i] = provisional.searched[--provisional.searched_count];
+			return true;
+		}
+	return false;
+}
+
 static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 {
-	(void) acquire_value(rel, group, spec, LockWaitBlock);
+	if (provisional.is_refused)
+		return;
+	if (forget_searched(spec) || provisional.searched_count == 0)
+		(void) acquire_value(rel, group, spec, LockWaitBlock);
+	else
+		provisional.is_refused = !acquire_value(rel, group, spec, LockWaitError);
+}
+
+/* For searches that the insertion may not repeat, as a speculative one into a local B-tree does. */
+static void pin_searched_values(void)
+{
+	provisional.is_pinned = true;
+	provisional.searched_count = 0;
+}
+
+static void lock_searched_value(Relation rel, NdGroupId group, const LockSpec *spec)
+{
+	if (row_storage_is_remote(rel))
+		pin_searched_values();
+	(void) forget_searched(spec);
+	if (provisional.searched_count == 0 || !acquire_value(rel, group, spec, LockWaitError))
+	{
+		if (provisional.searched_count > 0)
+			release_values();
+		(void) acquire_value(rel, group, spec, LockWaitBlock);
+	}
+	if (!provisional.is_pinned && provisional.searched_count < SEARCHED_MAX)
+		provisional.searched[provisional.searched_count++] = *spec;
+	provisional.searches_value = true;
 }
 
 /* This precedes the value's lock, which the remover may come to wait for. */
@@ -575,12 +633,14 @@ void row_locks_before_range_search(Relation rel, Relation index, const Datum *va
 	begin_call(&call, rel);
 	cancel_prefetch();
 	begin_search(call.entry);
+	pin_searched_values();
 	lock_ranges(&call, exclusion_search_locks(rel, call.entry->hash, index, values, nulls));
 	provisional.searches_value = true;
 	end_call(&call);
 }
 
-void row_locks_before_value_search(Relation rel, uint64 value)
+void row_locks_before_value_search(Relation rel, Oid index, const Datum *values, const bool *nulls,
+								   uint64 value)
 {
 	RelationEntry *entry;
 
@@ -588,9 +648,16 @@ void row_locks_before_value_search(Relation rel, uint64 value)
 		return;
 	entry = relation_entry(RelationGetRelid(rel));
 	begin_search(entry);
-	lock_value(rel, entry->group,
-			   &(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
-	provisional.searches_value = true;
+	cancel_prefetch();
+	/*
+	 * The row's lock keeps the value in place. If the row is gone, the transaction that has inserted
+	 * the value again may need that lock.
+	 */
+	if (provisional.row_number != 0 && duplicates_exist(rel, index, values, nulls))
+		return;
+	release_row();
+	lock_searched_value(rel, entry->group,
+						&(LockSpec){.table = entry->hash, .key = value, .mode = LOCKS_VALUE});
 }
 
 void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value)
@@ -599,6 +666,7 @@ void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 va
 		return;
 	if (!provisional.searches_value)
 		release_values();
+	pin_searched_values();
 	lock_global_value(shard, table_hash, value);
 	if (lock_acquire_skips_values())
 		lock_acquire_briefly(
@@ -673,6 +741,12 @@ void row_locks_before_insert(Relation rel, TupleTableSlot *row, bool duplicate_f
 	provisional.searches_value = false;
 	call.duplicate_fails = duplicate_fails && !IsolationIsSerializable();
 	lock_values(&call, row, true);
+	if (provisional.is_refused)
+	{
+		release_values();
+		call.added_to = NIL;
+		lock_values(&call, row, true);
+	}
 	end_call(&call);
 }
 

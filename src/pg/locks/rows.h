@@ -34,7 +34,8 @@ extern void row_locks_after(TM_Result result);
 extern void row_locks_before_skipping(Relation rel, Oid index, const Datum *values,
 									  const bool *nulls, uint64 value);
 /* ON CONFLICT is about to look for this value of a unique index, or has found a row with it. */
-extern void row_locks_before_value_search(Relation rel, uint64 value);
+extern void row_locks_before_value_search(Relation rel, Oid index, const Datum *values,
+										  const bool *nulls, uint64 value);
 extern void row_locks_before_range_search(Relation rel, Relation index, const Datum *values,
 										  const bool *nulls);
 extern void row_locks_before_global_search(Relation shard, uint64 table_hash, uint64 value);

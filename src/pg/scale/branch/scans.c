@@ -2,7 +2,8 @@
  * scans.c: a branch's table and index scans, which return their rows in batches.
  *
  * Invariant: a scan under a dirty snapshot waits for the writers of the rows that it finds, because
- * their transaction IDs mean nothing to the coordinator. It returns all rows at once.
+ * their transaction IDs mean nothing to the coordinator. It returns all rows at once. It does not wait
+ * for a writer that keeps a unique value, which may later need the coordinator's lock on that value.
  */
 #include "cursors.h"
 #include "failover.h"
@@ -13,6 +14,7 @@
 #include "scale/remote/index_limits.h"
 
 #include "access/genam.h"
+#include "access/htup_details.h"
 #include "access/relscan.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -177,7 +179,37 @@ static BatchMark next_wanted_row(BranchScan *scan, ScanDirection direction, int6
 	return BATCH_END;
 }
 
-/* Returns true if it had to wait. The scan has then started again. */
+/* Whether the unique value has a row both before and after its writer's changes so far. */
+static bool writer_keeps_value(const BranchScan *scan)
+{
+	bool has_old = false;
+	bool has_new = false;
+	SnapshotData dirty;
+	TupleTableSlot *slot;
+	IndexScanDesc probe;
+
+	if (scan->index == NULL || !scan->index->rd_index->indisunique ||
+		!scan->index->rd_index->indimmediate || scan->index->rd_index->indisexclusion)
+		return false;
+	InitDirtySnapshot(dirty);
+	slot = table_slot_create(scan->rel, NULL);
+	probe = pg_index_beginscan(scan->rel, scan->index, &dirty, scan->key_count);
+	index_rescan(probe, scan->keys, scan->key_count, NULL, 0);
+	while (index_getnext_slot(probe, ForwardScanDirection, slot))
+	{
+		uint16 flags = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask;
+
+		if (TransactionIdIsValid(dirty.xmin))
+			has_new |= (flags & HEAP_XMAX_INVALID) != 0 || HEAP_XMAX_IS_LOCKED_ONLY(flags);
+		else
+			has_old |= TransactionIdIsValid(dirty.xmax);
+	}
+	index_endscan(probe);
+	ExecDropSingleTupleTableSlot(slot);
+	return has_old && has_new;
+}
+
+/* Returns true if the scan has started again, after a wait or without the writer's changes. */
 static bool wait_for_writer(BranchScan *scan)
 {
 	Snapshot dirty = scan->snapshot;
@@ -186,7 +218,9 @@ static bool wait_for_writer(BranchScan *scan)
 
 	if (dirty->snapshot_type != SNAPSHOT_DIRTY || !TransactionIdIsValid(writer))
 		return false;
-	if (dirty->speculativeToken != 0)
+	if (writer_keeps_value(scan))
+		dirty->snapshot_type = SNAPSHOT_SELF;
+	else if (dirty->speculativeToken != 0)
 		SpeculativeInsertionWait(dirty->xmin, dirty->speculativeToken);
 	else
 		XactLockTableWait(writer, scan->rel, &scan->slot->tts_tid, XLTW_InsertIndexUnique);
