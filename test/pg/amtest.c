@@ -218,7 +218,7 @@ void session_note_local_write(void)
 {
 }
 
-void read_duplicate_found(Relation rel, ItemPointer root)
+void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 {
 }
 

@@ -384,6 +384,24 @@ def change_of_a_named_row_misses_nothing_that_was_acknowledged(c):
 
 
 @test
+def duplicate_stays_one_where_another_node_has_updated_the_row(c):
+	"""The update writes new index entries, so the version that the INSERT has found is gone."""
+	prepare(c, "CREATE TABLE kept (id int PRIMARY KEY, n int); CREATE INDEX ON kept (n); INSERT INTO kept VALUES (1, 0)")
+	with c.connect(READER) as s:
+		s.execute(SKIP_LOCKS)
+		for change, error in ("n = 1", "23505"), ("id = 2", "40001"):
+			c.wait_caught_up()
+			s.execute("BEGIN")
+			with lagging(c) as resume:
+				c.execute(WRITER, "UPDATE kept SET " + change)
+				s.send("INSERT INTO kept VALUES (1)")
+				sleeps(c, READER, s)
+				resume()
+				fails(error, s.result)
+			s.execute("ROLLBACK")
+
+
+@test
 def duplicate_is_none_where_another_node_has_deleted_the_row(c):
 	"""INSERT and COPY wait for nothing. What they are told of a duplicate is true all the same."""
 	prepare(c, "CREATE TABLE freed (id int PRIMARY KEY)")

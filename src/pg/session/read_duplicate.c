@@ -3,7 +3,8 @@
  *
  * A plain INSERT or COPY FROM does not wait for a read index. On a lagging node it can collide with
  * a row that another node has deleted, and the client may know of that deletion. So before the
- * error is reported, this node catches up and checks that the row still exists.
+ * error is reported, this node catches up and checks that the row still exists. An update
+ * may have replaced its version, as long as it has kept the unique values.
  *
  * Invariant: a duplicate key error refers to a row that existed when the statement was sent, or
  * later.
@@ -11,7 +12,10 @@
 #include "read_internal.h"
 
 #include "read.h"
+#include "capture/old_values.h"
 #include "capture/writeset.h"
+#include "capture/writeset_internal.h"
+#include "locks/rows.h"
 #include "read_partial.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
@@ -23,13 +27,19 @@
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
 
+typedef struct FoundRow
+{
+	ItemPointerData root; /* of its HOT chain */
+	ItemPointerData version;
+} FoundRow;
+
 /* The last row that the check of a unique index or of an exclusion constraint has found. */
 static struct
 {
 	Oid relid;
-	ItemPointerData root; /* the root of its HOT chain */
+	FoundRow row;
 	/* In a remote table, the check finds two rows, of which either can be the new one. */
-	ItemPointerData previous_root;
+	FoundRow previous_row;
 	bool is_remote;
 	bool is_pair;
 } found;
@@ -39,12 +49,12 @@ void read_duplicate_forget(void)
 	found.relid = InvalidOid;
 }
 
-void read_duplicate_found(Relation rel, ItemPointer root)
+void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 {
 	found.relid = RelationGetRelid(rel);
 	found.is_remote = row_storage_is_remote(rel);
-	found.previous_root = found.root;
-	found.root = *root;
+	found.previous_row = found.row;
+	found.row = (FoundRow){*root, *version};
 }
 
 bool read_duplicate_failed(NdGroupId *group)
@@ -59,7 +69,34 @@ bool read_duplicate_failed(NdGroupId *group)
 	return true;
 }
 
-static bool found_row_exists(ItemPointerData at)
+static bool keeps_key(Relation rel, const KeyIndex *key, TupleTableSlot *old, TupleTableSlot *new)
+{
+	return key == NULL || !old_values_differ(rel, key->atts, old->tts_values, old->tts_isnull,
+											 new->tts_values, new->tts_isnull);
+}
+
+static bool latest_version_keeps_keys(Relation rel, ItemPointerData version, TupleTableSlot *old)
+{
+	const RelationInfo *info = relation_entry_full(rel)->info;
+	TupleTableSlot *new = table_slot_create(rel, NULL);
+	bool keeps = !info->exclusive &&
+				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, old) &&
+				 row_locks_find_latest(rel, &version) &&
+				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, new);
+
+	if (keeps)
+	{
+		slot_getallattrs(old);
+		slot_getallattrs(new);
+		keeps = keeps_key(rel, info->identity, old, new);
+	}
+	for (int i = 0; keeps && i < info->n_uniques; i++)
+		keeps = keeps_key(rel, info->uniques[i], old, new);
+	ExecDropSingleTupleTableSlot(new);
+	return keeps;
+}
+
+static bool found_row_exists(FoundRow row)
 {
 	Relation rel = RelationIdGetRelation(found.relid);
 	bool again = false;
@@ -71,8 +108,9 @@ static bool found_row_exists(ItemPointerData at)
 		return true;
 	slot = table_slot_create(rel, NULL);
 	fetch = table_index_fetch_begin(rel);
-	exists = table_index_fetch_tuple(fetch, &at, SnapshotSelf, slot, &again, NULL);
+	exists = table_index_fetch_tuple(fetch, &row.root, SnapshotSelf, slot, &again, NULL);
 	table_index_fetch_end(fetch);
+	exists = exists || latest_version_keeps_keys(rel, row.version, slot);
 	ExecDropSingleTupleTableSlot(slot);
 	RelationClose(rel);
 	return exists;
@@ -88,7 +126,7 @@ void read_duplicate_confirm(NdGroupId group)
 	else
 		read_know(group);
 	exists =
-		found_row_exists(found.root) && (!found.is_pair || found_row_exists(found.previous_root));
+		found_row_exists(found.row) && (!found.is_pair || found_row_exists(found.previous_row));
 	read_duplicate_forget(); /* an outer statement need not check again */
 	if (!exists)
 		ereport(ERROR,

@@ -112,7 +112,7 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 
 	if (found && snapshot->snapshot_type == SNAPSHOT_DIRTY)
 	{
-		read_duplicate_found(scan->rel, &root);
+		read_duplicate_found(scan->rel, &root, &slot->tts_tid);
 		row_locks_value_found();
 		if (unlikely(IsolationIsSerializable()) && readset_wanted(scan->rel))
 			check_duplicate_is_visible(scan->rel, slot, snapshot);
