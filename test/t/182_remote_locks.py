@@ -7,7 +7,8 @@ order two transactions shows as 40001.
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
 from lock_sessions import (Load, Sessions, check_bulk_removal, check_deferred_removal,
-                           check_range_removal, check_upsert_of_replaced_row)
+                           check_order_of_searched_values, check_range_removal,
+                           check_upsert_of_replaced_row)
 from scenario import release, stop_applier
 from unprepared import unprepared
 
@@ -83,6 +84,29 @@ def on_conflict_holds_no_deleted_row_while_it_waits(c):
     make_counters(c, "unread")
     check_upsert_of_replaced_row(c, "replaced", (1, REMOTE, 2),
                                  f"SELECT nodedb.place_table('%s', {GROUP})")
+
+
+@test
+def on_conflict_holds_no_later_value_while_it_waits(c):
+    make_counters(c, "unsearched")
+    check_order_of_searched_values(c, "searched", (1, REMOTE, 2),
+                                   f"SELECT nodedb.place_table('%s', {GROUP})")
+
+
+@test
+def a_change_of_a_deleted_row_does_not_wait_for_its_values(c):
+    """It would hold the row's lock, which the transaction that has inserted the key again needs."""
+    make_counters(c, "reborn")
+    for change in "DELETE FROM reborn", "UPDATE reborn SET id = 9":
+        with Sessions(c) as s:
+            remover, waiter, inserter = s.on(1, "BEGIN"), s.on(REMOTE), s.on(2, "BEGIN")
+            remover.run("DELETE FROM reborn WHERE id = 1")
+            waiter.wait_for(remover, change + " WHERE id + 0 = 1 RETURNING id")
+            inserter.wait_for(remover, "INSERT INTO reborn VALUES (1, 0)")
+            remover.run("COMMIT")
+            inserter.result()
+            equal(waiter.result(), [])
+            inserter.run("UPDATE reborn SET n = 1 WHERE id = 1; COMMIT")
 
 
 @test

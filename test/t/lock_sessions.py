@@ -184,10 +184,12 @@ class Load:
             equal(self.errors, [])
 
 
-def check_order_of_searched_values(c, table, nodes):
+def check_order_of_searched_values(c, table, nodes, placement=None):
     """ON CONFLICT searches `u` first, whereas an INSERT locks the primary key first."""
     c.execute(1, f"CREATE TABLE {table} (id int, u int UNIQUE);"
                  f" ALTER TABLE {table} ADD PRIMARY KEY (id)")
+    if placement:
+        c.execute(1, placement % table)
     insert = f"INSERT INTO {table} VALUES (1, 1)"
     for action, outcome in ("DO NOTHING", "ok"), ("(u) DO UPDATE SET id = 2", "23505"):
         c.execute(1, f"DELETE FROM {table}")

@@ -15,7 +15,7 @@
  *    roll back a subtransaction meanwhile.
  * 5. All changes lock a row's values in the same order. ON CONFLICT searches in another order, so it
  *    gives up the values that it has searched for before it waits for one that may precede them.
- *    It cannot do that for remote rows, global keys and exclusion constraints.
+ *    It cannot do that for batches of remote rows, global keys and exclusion constraints.
  */
 #include "rows.h"
 
@@ -31,6 +31,7 @@
 #include "capture/row.h"
 #include "capture/writeset_internal.h"
 #include "placement.h"
+#include "scale/remote/insert_batch.h"
 #include "scale/remote/remote.h"
 #include "scale/remote/storage.h"
 #include "scale/remote/write_queue.h"
@@ -64,8 +65,9 @@ static struct
 	bool searches_value; /* the values are those that ON CONFLICT looks for */
 	int searched_count;	 /* of those that the insertion has not reached yet */
 	LockSpec searched[SEARCHED_MAX];
-	bool is_pinned;	 /* they cannot be given up, and are not listed */
-	bool is_refused; /* the insertion must begin again without them */
+	bool is_pinned;		/* they cannot be given up, and are not listed */
+	bool is_unverified; /* the row may be outdated, so its values are not waited for */
+	bool is_refused;	/* a value was busy, and the change must begin again without any */
 } provisional;
 
 /* The nesting level of the change between lock_values() and row_locks_after(), or 0. */
@@ -100,7 +102,7 @@ static void release_values(void)
 	provisional.first_value = 0;
 	provisional.searches_value = false;
 	provisional.searched_count = 0;
-	provisional.is_pinned = provisional.is_refused = false;
+	provisional.is_pinned = provisional.is_unverified = provisional.is_refused = false;
 }
 
 static void release_row(void)
@@ -379,13 +381,13 @@ static void lock_value(Relation rel, NdGroupId group, const LockSpec *spec)
 {
 	if (provisional.is_refused)
 		return;
-	if (forget_searched(spec) || provisional.searched_count == 0)
+	if (!provisional.is_unverified && (forget_searched(spec) || provisional.searched_count == 0))
 		(void) acquire_value(rel, group, spec, LockWaitBlock);
 	else
 		provisional.is_refused = !acquire_value(rel, group, spec, LockWaitError);
 }
 
-/* For searches that the insertion may not repeat, as a speculative one into a local B-tree does. */
+/* For searches that the insertion may not repeat, as a speculative one into a B-tree does. */
 static void pin_searched_values(void)
 {
 	provisional.is_pinned = true;
@@ -394,7 +396,7 @@ static void pin_searched_values(void)
 
 static void lock_searched_value(Relation rel, NdGroupId group, const LockSpec *spec)
 {
-	if (row_storage_is_remote(rel))
+	if (row_storage_is_remote(rel) && insert_batch_rows_ahead() > 0)
 		pin_searched_values();
 	(void) forget_searched(spec);
 	if (provisional.searched_count == 0 || !acquire_value(rel, group, spec, LockWaitError))
@@ -595,6 +597,25 @@ static void lock_values(RowCall *call, TupleTableSlot *next, bool keys_change)
 		removals_announce(call->rel);
 }
 
+/*
+ * A remote version counts as current without a request. If it has been deleted, a busy value can
+ * belong to a new row, whose transaction may need this row's lock. So the replica is asked then.
+ */
+static void lock_values_of_version(RowCall *call, ItemPointer tid, TupleTableSlot *next,
+								   bool keys_change)
+{
+	ItemPointerData latest = *tid;
+
+	provisional.is_unverified = row_storage_is_remote(call->rel);
+	lock_values(call, next, keys_change);
+	provisional.is_unverified = false;
+	if (!provisional.is_refused)
+		return;
+	release_values();
+	if (remote_row_find_latest(call->rel, &latest) && ItemPointerEquals(&latest, tid))
+		lock_values(call, next, keys_change);
+}
+
 void row_locks_before_skipping(Relation rel, Oid index, const Datum *values, const bool *nulls,
 							   uint64 value)
 {
@@ -789,7 +810,7 @@ List *row_locks_before_update(Relation rel, ItemPointer tid, TupleTableSlot *row
 	keys_change = call.values != NULL && changes_key(&call, row);
 	mode = keys_change ? LockTupleExclusive : LockTupleNoKeyExclusive;
 	if (lock_if_current(&call, tid, mode) && lock_heap_before_global_values(&call, tid, mode, row))
-		lock_values(&call, row, keys_change);
+		lock_values_of_version(&call, tid, row, keys_change);
 	end_call(&call);
 	return new_values;
 }
@@ -817,7 +838,7 @@ void row_locks_before_delete(Relation rel, ItemPointer tid)
 	read_version(&call, tid);
 	if (lock_if_current(&call, tid, LockTupleExclusive) &&
 		lock_heap_before_global_values(&call, tid, LockTupleExclusive, NULL))
-		lock_values(&call, NULL, true);
+		lock_values_of_version(&call, tid, NULL, true);
 	end_call(&call);
 }
 
