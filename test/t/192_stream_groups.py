@@ -276,6 +276,17 @@ def rows_are_sorted_beside_truncations_and_local_commands(c):
     c.execute(1, "SELECT nodedb.drop_slot('beside')")
 
 
+@test
+def a_message_at_the_end_of_a_subtransaction_keeps_its_place(c):
+    c.execute(1, "CREATE TABLE told (n int)")
+    c.execute(1, "CALL nodedb.create_slot('told', 'test_decoding')")
+    c.execute(1, "BEGIN; INSERT INTO told VALUES (1); SAVEPOINT s;"
+                 " SELECT pg_logical_emit_message(true, 'p', '2'); RELEASE s;"
+                 " INSERT INTO told VALUES (3), (4); COMMIT")
+    equal([change[-1] for change in peek_everywhere(c, "told")], list("1234"))
+    c.execute(1, "SELECT nodedb.drop_slot('told')")
+
+
 @long_test
 def a_barrier_waits_for_that_of_another_node(c):
     """All nodes commit a barrier for a new slot, often at the same moment."""

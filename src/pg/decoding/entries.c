@@ -388,13 +388,21 @@ static void decode_standby_record(LogicalDecodingContext *ctx, XLogRecordBuffer 
 		decode_standby(ctx, buf);
 }
 
-/* Only transactional messages are replicated (notify/messages.c). */
+/*
+ * Only transactional messages are replicated (notify/messages.c). PostgreSQL sorts a message by its
+ * record's end, but other changes by their start. A tie could give nodes different orders.
+ */
 static void decode_message_record(LogicalDecodingContext *ctx, XLogRecordBuffer *buf)
 {
-	if (stream.active && !((xl_logical_message *) XLogRecGetData(buf->record))->transactional)
-		decode_without_sending(decode_message, ctx, buf);
-	else
+	XLogRecordBuffer untied = *buf;
+
+	untied.endptr--;
+	if (!stream.active)
 		decode_message(ctx, buf);
+	else if (((xl_logical_message *) XLogRecGetData(buf->record))->transactional)
+		decode_message(ctx, &untied);
+	else
+		decode_without_sending(decode_message, ctx, buf);
 }
 
 /* ---- a stream ---- */
