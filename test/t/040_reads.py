@@ -386,7 +386,7 @@ def change_of_a_named_row_misses_nothing_that_was_acknowledged(c):
 @test
 def duplicate_stays_one_where_another_node_has_updated_the_row(c):
 	"""The update writes new index entries, so the version that the INSERT has found is gone."""
-	prepare(c, "CREATE TABLE kept (id int PRIMARY KEY, n int); CREATE INDEX ON kept (n); INSERT INTO kept VALUES (1, 0)")
+	prepare(c, "CREATE TABLE kept (id int PRIMARY KEY, n int UNIQUE); INSERT INTO kept VALUES (1, 0)")
 	with c.connect(READER) as s:
 		s.execute(SKIP_LOCKS)
 		for change, error in ("n = 1", "23505"), ("id = 2", "40001"):

@@ -9,7 +9,7 @@ import replicas
 from lock_sessions import (Load, Sessions, check_bulk_removal, check_deferred_removal,
                            check_order_of_searched_values, check_range_removal,
                            check_upsert_of_replaced_row)
-from scenario import release, stop_applier
+from scenario import release, stop_applier, stopped
 from unprepared import unprepared
 
 BRANCHES_MAX = 4
@@ -107,6 +107,21 @@ def a_change_of_a_deleted_row_does_not_wait_for_its_values(c):
             inserter.result()
             equal(waiter.result(), [])
             inserter.run("UPDATE reborn SET n = 1 WHERE id = 1; COMMIT")
+
+
+@test
+def a_refused_duplicate_blocks_no_writer_of_its_row(c):
+    """The update writes index entries, which would wait for a stored duplicate."""
+    make_counters(c, "existing")
+    c.execute(1, "CREATE INDEX ON existing (n)")
+    with Sessions(c) as s:
+        inserter = s.on(REMOTE, "BEGIN; SET nodedb.stop_at = 'duplicate-found'")
+        inserter.connection.send("INSERT INTO existing VALUES (1, 0)")
+        stopped(c, REMOTE, "duplicate-found")
+        for node in 1, 2:
+            s.on(node, "SET lock_timeout = '10s'; UPDATE existing SET n = n + 1 WHERE id = 1")
+        release(c, REMOTE, "duplicate-found")
+        equal(inserter.outcome(), "23505")
 
 
 @test

@@ -4,7 +4,7 @@
  * A plain INSERT or COPY FROM does not wait for a read index. On a lagging node it can collide with
  * a row that another node has deleted, and the client may know of that deletion. So before the
  * error is reported, this node catches up and checks that the row still exists. An update
- * may have replaced its version, as long as it has kept the unique values.
+ * may have replaced its version, as long as it has kept the value.
  *
  * Invariant: a duplicate key error refers to a row that existed when the statement was sent, or
  * later.
@@ -19,10 +19,13 @@
 #include "read_partial.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
+#include "stop_event.h"
 
 #include "access/tableam.h"
 #include "executor/tuptable.h"
 #include "storage/lwlock.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/relcache.h"
 #include "utils/snapmgr.h"
@@ -38,8 +41,10 @@ static struct
 {
 	Oid relid;
 	FoundRow row;
-	/* In a remote table, the check finds two rows, of which either can be the new one. */
+	/* In a remote table, the check can find two rows, of which either can be the new one. */
 	FoundRow previous_row;
+	bool has_previous_row;
+	NameData index; /* that the error names */
 	bool is_remote;
 	bool is_pair;
 } found;
@@ -51,6 +56,7 @@ void read_duplicate_forget(void)
 
 void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 {
+	found.has_previous_row = found.relid == RelationGetRelid(rel);
 	found.relid = RelationGetRelid(rel);
 	found.is_remote = row_storage_is_remote(rel);
 	found.previous_row = found.row;
@@ -60,27 +66,25 @@ void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 bool read_duplicate_failed(NdGroupId *group)
 {
 	int error = geterrcode();
+	ErrorData *edata;
 
 	if ((error != ERRCODE_UNIQUE_VIOLATION && error != ERRCODE_EXCLUSION_VIOLATION) ||
 		!OidIsValid(found.relid) || nodedb_read_consistency < READ_STRONG)
 		return false;
 	*group = writeset_group(found.relid);
-	found.is_pair = error == ERRCODE_UNIQUE_VIOLATION && found.is_remote;
+	found.is_pair = error == ERRCODE_UNIQUE_VIOLATION && found.is_remote && found.has_previous_row;
+	edata = CopyErrorData();
+	namestrcpy(&found.index, edata->constraint_name != NULL ? edata->constraint_name : "");
+	FreeErrorData(edata);
 	return true;
 }
 
-static bool keeps_key(Relation rel, const KeyIndex *key, TupleTableSlot *old, TupleTableSlot *new)
+static bool latest_version_keeps_key(Relation rel, ItemPointerData version, TupleTableSlot *old)
 {
-	return key == NULL || !old_values_differ(rel, key->atts, old->tts_values, old->tts_isnull,
-											 new->tts_values, new->tts_isnull);
-}
-
-static bool latest_version_keeps_keys(Relation rel, ItemPointerData version, TupleTableSlot *old)
-{
-	const RelationInfo *info = relation_entry_full(rel)->info;
+	const KeyIndex *key = relation_find_key_index(
+		rel, get_relname_relid(NameStr(found.index), RelationGetNamespace(rel)));
 	TupleTableSlot *new = table_slot_create(rel, NULL);
-	bool keeps = !info->exclusive &&
-				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, old) &&
+	bool keeps = key != NULL && table_tuple_fetch_row_version(rel, &version, SnapshotAny, old) &&
 				 row_locks_find_latest(rel, &version) &&
 				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, new);
 
@@ -88,10 +92,9 @@ static bool latest_version_keeps_keys(Relation rel, ItemPointerData version, Tup
 	{
 		slot_getallattrs(old);
 		slot_getallattrs(new);
-		keeps = keeps_key(rel, info->identity, old, new);
+		keeps = !old_values_differ(rel, key->atts, old->tts_values, old->tts_isnull,
+								   new->tts_values, new->tts_isnull);
 	}
-	for (int i = 0; keeps && i < info->n_uniques; i++)
-		keeps = keeps_key(rel, info->uniques[i], old, new);
 	ExecDropSingleTupleTableSlot(new);
 	return keeps;
 }
@@ -110,7 +113,7 @@ static bool found_row_exists(FoundRow row)
 	fetch = table_index_fetch_begin(rel);
 	exists = table_index_fetch_tuple(fetch, &row.root, SnapshotSelf, slot, &again, NULL);
 	table_index_fetch_end(fetch);
-	exists = exists || latest_version_keeps_keys(rel, row.version, slot);
+	exists = exists || latest_version_keeps_key(rel, row.version, slot);
 	ExecDropSingleTupleTableSlot(slot);
 	RelationClose(rel);
 	return exists;
@@ -121,6 +124,7 @@ void read_duplicate_confirm(NdGroupId group)
 	bool exists;
 
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
+	STOP_EVENT("duplicate-found");
 	if (replicas_group_is_remote(group))
 		read_remote_wait(group, (ReadDemand){.level = READ_STRONG});
 	else

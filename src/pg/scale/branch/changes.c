@@ -14,6 +14,7 @@
 #include "locks/holders.h"
 #include "scale/remote/kept_values.h"
 #include "scale/remote/sent_values.h"
+#include "scale/remote/storage_internal.h"
 #include "util/rights.h"
 #include "util/setting_save.h"
 
@@ -21,6 +22,7 @@
 #include "access/heapam.h"
 #include "access/toast_compression.h"
 #include "access/xact.h"
+#include "catalog/index.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -142,20 +144,54 @@ static void put_result(StringInfo reply, Relation rel, TM_Result result,
 	pq_sendbyte(reply, failure->traversed);
 }
 
-static void serve_insert(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+/* Whether a committed or own row has the first row's value in an index that is checked at once. */
+static bool has_duplicate(NewRows *rows)
+{
+	TupleTableSlot *existing = table_slot_create(rows->rel, NULL);
+	bool found = false;
+	ExprContext *context;
+
+	open_indexes(rows);
+	context = GetPerTupleExprContext(rows->estate);
+	context->ecxt_scantuple = rows->slots[0];
+	rows->current = rows->sent[0];
+	for (int i = 0; !found && i < rows->target->ri_NumIndices; i++)
+	{
+		Relation index = rows->target->ri_IndexRelationDescs[i];
+		IndexInfo *info = rows->target->ri_IndexRelationInfo[i];
+		Datum values[INDEX_MAX_KEYS];
+		bool nulls[INDEX_MAX_KEYS];
+
+		if (!index_is_checked_at_once(index) || !ExecQual(info->ii_PredicateState, context))
+			continue;
+		FormIndexDatum(info, rows->slots[0], rows->estate, values, nulls);
+		found = index_can_conflict(index, nulls) &&
+				index_fetch_by_value(rows->rel, RelationGetRelid(index), values, nulls, existing);
+	}
+	ExecDropSingleTupleTableSlot(existing);
+	return found;
+}
+
+/* Returns false if it has stored nothing because of a duplicate. */
+static bool serve_insert(Relation rel, CommandId command, StringInfo request, StringInfo reply)
 {
 	const TableAmRoutine *heap = GetHeapamTableAmRoutine();
-	bool speculative = pq_getmsgbyte(request);
+	InsertMode mode = (InsertMode) pq_getmsgbyte(request);
 	NewRows rows;
 
 	get_new_rows(&rows, rel, request);
+	if (mode == INSERT_UNLESS_DUPLICATE && has_duplicate(&rows))
+	{
+		end_new_rows(&rows);
+		return false;
+	}
 	for (int i = 0; i < rows.count; i++)
 	{
 		TupleTableSlot *slot = rows.slots[i];
 
 		CHECK_FOR_INTERRUPTS();
 		inserted_row = i;
-		if (speculative)
+		if (mode == INSERT_SPECULATIVE)
 			heap->tuple_insert_speculative(
 				rel, slot, command, 0, NULL,
 				SpeculativeInsertionLockAcquire(GetCurrentTransactionId()));
@@ -165,6 +201,7 @@ static void serve_insert(Relation rel, CommandId command, StringInfo request, St
 		inserted_row = -1;
 	}
 	end_new_rows(&rows);
+	return true;
 }
 
 void changes_put_failed_row(StringInfo reply)
@@ -394,8 +431,8 @@ void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo re
 	switch (op)
 	{
 		case STORAGE_INSERT:
-			serve_insert(rel, command, request, reply);
-			probes_serve(request, reply);
+			if (serve_insert(rel, command, request, reply))
+				probes_serve(request, reply);
 			break;
 		case STORAGE_CONFIRM:
 			serve_confirm(rel, request);

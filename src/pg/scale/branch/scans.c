@@ -12,6 +12,7 @@
 #include "table_search.h"
 
 #include "scale/remote/index_limits.h"
+#include "scale/remote/storage_internal.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -188,8 +189,7 @@ static bool writer_keeps_value(const BranchScan *scan)
 	TupleTableSlot *slot;
 	IndexScanDesc probe;
 
-	if (scan->index == NULL || !scan->index->rd_index->indisunique ||
-		!scan->index->rd_index->indimmediate || scan->index->rd_index->indisexclusion)
+	if (scan->index == NULL || !index_is_checked_at_once(scan->index))
 		return false;
 	InitDirtySnapshot(dirty);
 	slot = table_slot_create(scan->rel, NULL);

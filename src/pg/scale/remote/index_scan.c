@@ -13,6 +13,8 @@
 #include "only_scan.h"
 #include "storage_internal.h"
 
+#include "capture/global_keys.h"
+#include "capture/writeset_internal.h"
 #include "state/replica/row_storage.h"
 
 #include "access/amapi.h"
@@ -189,8 +191,23 @@ void index_init_equality_key(ScanKey key, Relation index, int column, Datum valu
 						   get_opcode(equality), value);
 }
 
-/* The row that was inserted is one of those that the scan finds. The branch waits for writers. */
-bool index_has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
+bool index_is_checked_at_once(Relation index)
+{
+	return index->rd_index->indisunique && index->rd_index->indimmediate &&
+		   index->rd_index->indisvalid && index->rd_rel->relam == BTREE_AM_OID;
+}
+
+bool index_can_conflict(Relation index, const bool *nulls)
+{
+	for (int i = 0; i < IndexRelationGetNumberOfKeyAttributes(index); i++)
+		if (nulls[i])
+			return index->rd_index->indnullsnotdistinct;
+	return true;
+}
+
+/* Whether at least so many rows have the values. The branch waits for writers. */
+static bool has_rows(Relation rel, Relation index, const Datum *values, const bool *nulls,
+					 int count)
 {
 	int key_count = IndexRelationGetNumberOfKeyAttributes(index);
 	ScanKeyData keys[INDEX_MAX_KEYS];
@@ -199,22 +216,45 @@ bool index_has_duplicate(Relation rel, Relation index, const Datum *values, cons
 	IndexScanDesc scan;
 	int found = 0;
 
+	if (!index_can_conflict(index, nulls))
+		return false;
 	for (int i = 0; i < key_count; i++)
-	{
-		if (nulls[i] && !index->rd_index->indnullsnotdistinct)
-			return false;
 		index_init_equality_key(&keys[i], index, i, values[i], nulls[i]);
-	}
 	InitDirtySnapshot(dirty);
 	slot = table_slot_create(rel, NULL);
 	scan = pg_index_beginscan(rel, index, &dirty, key_count);
 	checking_duplicate = true;
 	index_rescan(scan, keys, key_count, NULL, 0);
-	while (found < 2 && index_getnext_slot(scan, ForwardScanDirection, slot))
+	while (found < count && index_getnext_slot(scan, ForwardScanDirection, slot))
 		found++;
 	index_endscan(scan);
 	ExecDropSingleTupleTableSlot(slot);
-	return found == 2;
+	return found == count;
+}
+
+/* The row that was inserted is one of those that the scan finds. */
+bool index_has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
+{
+	return has_rows(rel, index, values, nulls, 2);
+}
+
+void index_check_new_row(Relation rel, TupleTableSlot *row)
+{
+	ListCell *cell;
+
+	foreach (cell, RelationGetIndexList(rel))
+	{
+		Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
+		KeyIndex *key = relation_find_key_index(rel, lfirst_oid(cell));
+		Datum values[INDEX_MAX_KEYS];
+		bool nulls[INDEX_MAX_KEYS];
+
+		if (key != NULL && index_is_checked_at_once(index) &&
+			keys_index_values(rel, key, row, values, nulls) &&
+			has_rows(rel, index, values, nulls, 1))
+			index_raise_duplicate(rel, index, values, nulls);
+		index_close(index, NoLock);
+	}
 }
 
 bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values, const bool *nulls,

@@ -159,14 +159,16 @@ static List *put_parent_probes(Request *request, TupleTableSlot *slot)
 	return probes;
 }
 
-static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
-						bool speculative)
+/* Returns false if the row was not stored, because of INSERT_UNLESS_DUPLICATE. */
+static bool insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
+						InsertMode mode)
 {
 	StringInfo *values;
 	ItemPointerData *tids;
 	Request request;
 	StringInfo reply;
 	List *probes;
+	int mode_at;
 	int rows_end;
 
 	if (remote_is_empty())
@@ -177,7 +179,7 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 			slots[i]->tts_tableOid = RelationGetRelid(rel);
 		}
 		index_proxies_install(rel);
-		return;
+		return true;
 	}
 	values = palloc(count * sizeof(StringInfo));
 	for (int i = 0; i < count; i++)
@@ -187,13 +189,20 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	}
 	copy_lines_select(-1);
 	begin_change(&request, STORAGE_INSERT, rel, command);
-	pq_sendbyte(&request.bytes, speculative);
+	mode_at = request.bytes.len;
+	pq_sendbyte(&request.bytes, mode);
 	put_new_rows(&request, slots, values, count);
 	pfree(values);
 	rows_end = request.bytes.len;
 	probes = count == 1 ? put_parent_probes(&request, slots[0]) : NIL;
 	tids = palloc(count * sizeof(ItemPointerData));
 	reply = request_send(&request, true);
+	if (reply->cursor == reply->len)
+	{
+		request.is_unrecorded = false;
+		request_end(&request);
+		return false;
+	}
 	for (int i = 0; i < count; i++)
 	{
 		get_new_version(reply, rel, slots[i], i, command);
@@ -201,9 +210,12 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	}
 	probe_get(&request, probes, reply);
 	request.bytes.len = rows_end;
+	if (mode == INSERT_UNLESS_DUPLICATE) /* a replay must store the row */
+		request.bytes.data[mode_at] = INSERT_PLAIN;
 	redo_record(&request, TM_Ok, NULL, tids, count);
 	request_end(&request);
 	index_proxies_install(rel);
+	return true;
 }
 
 List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows, int count,
@@ -217,7 +229,7 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 	StringInfo reply;
 
 	begin_change(&request, STORAGE_INSERT, rel, command);
-	pq_sendbyte(&request.bytes, false); /* not speculative */
+	pq_sendbyte(&request.bytes, INSERT_PLAIN);
 	begin_new_rows(&request, count);
 	appendBinaryStringInfo(&request.bytes, rows->data, rows->len);
 	tids = palloc(count * sizeof(ItemPointerData));
@@ -240,17 +252,26 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 	return found;
 }
 
+/*
+ * A stored duplicate would block the existing row's writers until the rollback. If one of them is the
+ * applier, the client would get 40001 instead of 23505.
+ */
 static void insert(Relation rel, TupleTableSlot *slot, CommandId command, int options,
 				   BulkInsertState state)
 {
-	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
-		insert_rows(rel, &slot, 1, command, false);
+	InsertMode mode = cluster_runs_0_7() ? INSERT_UNLESS_DUPLICATE : INSERT_PLAIN;
+
+	if ((!remote_is_empty() && insert_batch_add(rel, slot, command)) ||
+		insert_rows(rel, &slot, 1, command, mode))
+		return;
+	index_check_new_row(rel, slot);
+	(void) insert_rows(rel, &slot, 1, command, INSERT_PLAIN);
 }
 
 static void insert_many(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						int options, BulkInsertState state)
 {
-	insert_rows(rel, slots, count, command, false);
+	(void) insert_rows(rel, slots, count, command, INSERT_PLAIN);
 	/* The executor must find a row that may have a duplicate by its tuple ID. */
 	if (conflicts != NIL || !trigger_rows_are_needed(rel) || insert_batch_needs_tuple_ids(rel))
 		return;
@@ -267,7 +288,7 @@ static void insert_speculative(Relation rel, TupleTableSlot *slot, CommandId com
 							   BulkInsertState state, uint32 token)
 {
 	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
-		insert_rows(rel, &slot, 1, command, true);
+		(void) insert_rows(rel, &slot, 1, command, INSERT_SPECULATIVE);
 }
 
 static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)

@@ -78,6 +78,15 @@ typedef enum StorageOp
 	STORAGE_PROBE = 14
 } StorageOp;
 
+/* The first byte of STORAGE_INSERT after its command. */
+typedef enum InsertMode
+{
+	INSERT_PLAIN = 0,
+	INSERT_SPECULATIVE = 1,
+	/* Of one row, and only if cluster_runs_0_7(). If it has a duplicate, the reply is empty. */
+	INSERT_UNLESS_DUPLICATE = 2
+} InsertMode;
+
 /*
  * Flags in that byte, only if cluster_runs_0_7(): the coordinator's lock on the table. The branch
  * takes it too, so that the changes that are queued later need not wait for it.

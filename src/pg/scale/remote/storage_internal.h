@@ -96,6 +96,12 @@ extern void planner_install(TableAmRoutine *routine);
 extern void index_proxies_install(Relation rel);
 extern void index_init_equality_key(ScanKey key, Relation index, int column, Datum value,
 									bool isnull);
+/* Whether it is a valid unique B-tree that is not deferrable. */
+extern bool index_is_checked_at_once(Relation index);
+/* False if a NULL keeps these values of a unique index from having a duplicate. */
+extern bool index_can_conflict(Relation index, const bool *nulls);
+/* Raise 23505 if a row that is not stored yet has a duplicate in such an index. */
+extern void index_check_new_row(Relation rel, TupleTableSlot *row);
 /* Whether two rows have these index values. This waits for their writers. */
 extern bool index_has_duplicate(Relation rel, Relation index, const Datum *values,
 								const bool *nulls);
