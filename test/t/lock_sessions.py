@@ -203,7 +203,7 @@ def check_order_of_searched_values(c, table, nodes, placement=None):
 
 
 def check_upsert_of_replaced_row(c, table, nodes, placement=None):
-    """The upsert has waited for the old row, and must not keep its lock from the new row's owner."""
+    """The upsert has waited for the old row, whose lock the new row's owner then needs."""
     c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, n int)")
     if placement:
         c.execute(1, placement % table)

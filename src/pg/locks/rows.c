@@ -612,7 +612,9 @@ static void lock_values_of_version(RowCall *call, ItemPointer tid, TupleTableSlo
 	if (!provisional.is_refused)
 		return;
 	release_values();
-	if (remote_row_find_latest(call->rel, &latest) && ItemPointerEquals(&latest, tid))
+	/* A queued version has another ID on the replica. */
+	if (row_locks_is_own_version(call->rel, tid) ||
+		(remote_row_find_latest(call->rel, &latest) && ItemPointerEquals(&latest, tid)))
 		lock_values(call, next, keys_change);
 }
 

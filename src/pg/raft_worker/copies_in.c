@@ -523,8 +523,8 @@ static bool sender_is_lost(TimestampTz now)
 }
 
 /*
- * While the cluster cannot commit without this node, do not wait that long for a sender whose link
- * is down if another donor is connected.
+ * While the cluster cannot commit without this node, a sender whose link is down is replaced before
+ * sender_is_lost() holds, if another donor is connected.
  */
 static bool sender_is_replaceable(TimestampTz now)
 {
