@@ -218,6 +218,10 @@ void session_note_local_write(void)
 {
 }
 
+void read_duplicate_forget(void)
+{
+}
+
 void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 {
 }

@@ -125,6 +125,40 @@ def a_refused_duplicate_blocks_no_writer_of_its_row(c):
 
 
 @test
+def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
+    make_counters(c, "moved")
+    fails("23505", c.execute, REMOTE, """
+        WITH first AS (INSERT INTO moved VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET id = 9
+                       RETURNING 2 AS id)
+        INSERT INTO moved VALUES ((SELECT id FROM first), 0)""")
+
+
+@long_test
+def a_duplicate_is_found_while_its_row_moves_to_an_earlier_page(c):
+    """A scan that meets the new version before the commit, and the old one after, sees neither."""
+    make_counters(c, "wandering", rows=0)
+    c.execute(1, "ALTER TABLE wandering ADD pad text, ALTER pad SET STORAGE PLAIN,"
+                 " SET (autovacuum_enabled = off)")
+    large = "repeat('x', 8050)"
+    with Sessions(c) as s:
+        updater, inserter = s.on(1), s.on(REMOTE)
+        updater.run(f"BEGIN; INSERT INTO wandering SELECT -i, 0, {large}"
+                    " FROM generate_series(1, 100) i; ROLLBACK")
+        updater.run(f"INSERT INTO wandering VALUES (1, 0, {large})")
+        updater.run("VACUUM wandering")
+        s.on(1, "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE wandering")  # prevents pruning
+        for attempt in range(1500):
+            updater.run("BEGIN; UPDATE wandering SET pad = repeat('x', 100)")
+            inserter.run("BEGIN")
+            inserter.connection.send("INSERT INTO wandering VALUES (1), (2)")
+            updater.run(f"SELECT count(*) FROM generate_series(1, {attempt * 10})")
+            updater.run("COMMIT")
+            equal(inserter.outcome() in ("23505", "40001"), True, "the INSERT has failed")
+            inserter.run("ROLLBACK")
+            updater.run(f"UPDATE wandering SET pad = {large}")
+
+
+@test
 def a_deferred_duplicate_can_be_removed_on_any_node(c):
     make_counters(c, "unused")
     for remover, inserter in (2, REMOTE), (REMOTE, 1), (REMOTE, REMOTE):

@@ -1,9 +1,12 @@
 /*
  * scans.c: a branch's table and index scans, which return their rows in batches.
  *
- * Invariant: a scan under a dirty snapshot waits for the writers of the rows that it finds, because
- * their transaction IDs mean nothing to the coordinator. It returns all rows at once. It does not wait
- * for a writer that keeps a unique value, which may later need the coordinator's lock on that value.
+ * Invariants:
+ * 1. A scan under a dirty snapshot waits for the writers of the rows that it finds, because their
+ *    transaction IDs mean nothing to the coordinator. It returns all rows at once.
+ * 2. It does not wait for a writer that keeps a unique value, which may later need the coordinator's
+ *    lock on that value. It skips uncommitted versions only after it has returned the committed one,
+ *    so it cannot miss the row if the writer commits meanwhile.
  */
 #include "cursors.h"
 #include "failover.h"
@@ -180,16 +183,17 @@ static BatchMark next_wanted_row(BranchScan *scan, ScanDirection direction, int6
 	return BATCH_END;
 }
 
-/* Whether the unique value has a row both before and after its writer's changes so far. */
-static bool writer_keeps_value(const BranchScan *scan)
+/* Whether a running transaction has replaced the committed row, and its unique value still has one. */
+static bool is_kept_by_writer(const BranchScan *scan)
 {
-	bool has_old = false;
 	bool has_new = false;
 	SnapshotData dirty;
 	TupleTableSlot *slot;
 	IndexScanDesc probe;
 
-	if (scan->index == NULL || !index_is_checked_at_once(scan->index))
+	if (scan->snapshot->snapshot_type != SNAPSHOT_DIRTY ||
+		TransactionIdIsValid(scan->snapshot->xmin) || !TransactionIdIsValid(scan->snapshot->xmax) ||
+		scan->index == NULL || !index_is_checked_at_once(scan->index))
 		return false;
 	InitDirtySnapshot(dirty);
 	slot = table_slot_create(scan->rel, NULL);
@@ -201,15 +205,13 @@ static bool writer_keeps_value(const BranchScan *scan)
 
 		if (TransactionIdIsValid(dirty.xmin))
 			has_new |= (flags & HEAP_XMAX_INVALID) != 0 || HEAP_XMAX_IS_LOCKED_ONLY(flags);
-		else
-			has_old |= TransactionIdIsValid(dirty.xmax);
 	}
 	index_endscan(probe);
 	ExecDropSingleTupleTableSlot(slot);
-	return has_old && has_new;
+	return has_new;
 }
 
-/* Returns true if the scan has started again, after a wait or without the writer's changes. */
+/* Returns true if it had to wait. The scan has then started again. */
 static bool wait_for_writer(BranchScan *scan)
 {
 	Snapshot dirty = scan->snapshot;
@@ -218,9 +220,7 @@ static bool wait_for_writer(BranchScan *scan)
 
 	if (dirty->snapshot_type != SNAPSHOT_DIRTY || !TransactionIdIsValid(writer))
 		return false;
-	if (writer_keeps_value(scan))
-		dirty->snapshot_type = SNAPSHOT_SELF;
-	else if (dirty->speculativeToken != 0)
+	if (dirty->speculativeToken != 0)
 		SpeculativeInsertionWait(dirty->xmin, dirty->speculativeToken);
 	else
 		XactLockTableWait(writer, scan->rel, &scan->slot->tts_tid, XLTW_InsertIndexUnique);
@@ -251,6 +251,7 @@ static bool put_rows(BranchScan *scan, ScanDirection direction, int limit, Strin
 	int start = reply->len;
 	int64 patience = (int64) limit * REJECTED_ROWS_FACTOR;
 	BatchMark mark = BATCH_MORE;
+	bool has_kept_row = false;
 
 	for (int count = 0; unlimited || (count < limit && reply->len < BATCH_BYTES); count++)
 	{
@@ -262,8 +263,13 @@ static bool put_rows(BranchScan *scan, ScanDirection direction, int limit, Strin
 			codec = row_codec_begin_format(codec.format, codec.desc);
 		if (mark >= BATCH_MORE)
 			break;
-		if (wait_for_writer(scan))
+		if (has_kept_row && TransactionIdIsValid(scan->snapshot->xmin))
+			continue;
+		if (is_kept_by_writer(scan))
+			has_kept_row = true;
+		else if (wait_for_writer(scan))
 		{
+			has_kept_row = false;
 			reply->len = start;
 			continue;
 		}
