@@ -43,8 +43,7 @@ static void lock_tables(const FirstLocks *first)
 	lock_waiting_set_yielding(true);
 	for (int i = 0; i < first->count; i++)
 		if (first->rows[i].mode >= LockTupleNoKeyExclusive)
-			(void) table_locks_acquire(first->rows[i].relid, ShareRowExclusiveLock,
-									   TABLE_LOCK_QUEUE);
+			(void) table_locks_acquire(first->rows[i].relid, ExclusiveLock, TABLE_LOCK_QUEUE);
 }
 
 void lock_first_take(const FirstLocks *first, bool whole_tables)
