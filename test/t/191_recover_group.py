@@ -446,4 +446,63 @@ def a_join_that_has_timed_out_is_not_admitted_after_the_recovery(_):
         equal(c.value(1, members), "{1,2}")
 
 
+@contextlib.contextmanager
+def cluster_with_slots():
+    """Nodes 1 to 3 vote in groups 2 and 3. Nodes 4 and 5 keep all data, and have a slot."""
+    conf = ["wal_level = logical", "nodedb.stream_positions = log"]
+    with Cluster(5, init_options="data_groups => 3", conf=conf) as c:
+        for node in (4, 5):
+            c.execute(node, "ALTER SYSTEM SET nodedb.keep_all_data = on")
+            c.execute(node, "SELECT pg_reload_conf()")
+        poll("the factor", lambda: c.execute(4, "SELECT nodedb.set_replication_factor(3)"), SECONDS)
+        replicas.wait_settled(c)
+        make(c, "CREATE TABLE two (id int PRIMARY KEY) USING nodedb",
+             "SELECT nodedb.place_table('two', 2)")
+        c.execute(4, "CALL nodedb.create_slot('audit', 'test_decoding')")
+        for group in (2, 3):
+            c.lead(group, 2)
+        yield c
+
+
+def streamed_keys(c, node):
+    rows = c.execute(node, "SELECT data FROM pg_logical_slot_peek_changes('audit', NULL, NULL)")
+    return [int(data.split(":")[-1]) for data, in rows if "INSERT" in data]
+
+
+def lose_nodes_2_and_3(c, *equal_nodes):
+    """Kill the nodes once the logs of `equal_nodes` end at the same entries."""
+    ends = "SELECT group_id, last_index FROM nodedb.groups WHERE group_id > 1 ORDER BY 1"
+    poll("equal logs", lambda: len({repr(c.execute(node, ends, consistency="local"))
+                                    for node in (2, 3, *equal_nodes)}) == 1, SECONDS)
+    for node in (2, 3):
+        c.kill(node)
+    poll("the groups to count as lost", lambda: metric(c, 1, "nodedb_unavailable_groups") == 2,
+         SECONDS)
+
+
+def recover_with_slots(c, group):
+    """Return the survivor, and the nodes that the warnings about slots name."""
+    with c.connect(1, consistency="local") as session:
+        row, = session.execute("SELECT * FROM nodedb.recover_group(%d)" % group)
+        return int(row[0]), [node for node in range(1, 6) if any(
+            'node "node%d" loses its logical replication slots' % node in text
+            for text in session.notices)]
+
+
+@long_test
+def a_node_that_keeps_all_data_survives_with_its_slots(_):
+    with cluster_with_slots() as c:
+        c.execute(1, "INSERT INTO two VALUES (1)")
+        for node in (4, 5):
+            poll("the change", lambda node=node: streamed_keys(c, node) == [1], SECONDS)
+        lose_nodes_2_and_3(c, 1, 4, 5)
+        for group in (2, 3):
+            equal(recover_with_slots(c, group), (4, [5]))
+        replicas.wait_settled(c)
+        c.execute(1, "INSERT INTO two VALUES (2)")
+        poll("both changes", lambda: streamed_keys(c, 4) == [1, 2], SECONDS)
+        c.restart(4)
+        poll("both changes after a restart", lambda: streamed_keys(c, 4) == [1, 2], SECONDS)
+
+
 main()

@@ -295,6 +295,41 @@ static void the_most_advanced_replica_survives(void **state)
 	}
 }
 
+/* Nodes 1 to 3 vote in the group, and nodes 4 and 5 keep all data. */
+static void start_cluster_with_keepers(void)
+{
+	start_cluster(5, 3);
+	for (NdNodeId id = 4; id <= 5; id++)
+		node_set_keep_all_data(node_of(id), true);
+	WAIT_FOR(hosts[4].state == REPLICA_READY && hosts[5].state == REPLICA_READY);
+	finish_moves();
+	commit_at(1);
+	run_ticks(KIT_ELECTION);
+}
+
+/* The caller's node keeps all data too, but every caller must choose the same node. */
+static void a_node_that_keeps_all_data_wins_a_tie(void **state)
+{
+	(void) state;
+	start_cluster_with_keepers();
+	kit_stop(kit, 1, true);
+	kit_stop(kit, 2, true);
+	recover_on(4);
+	commit_at(4);
+}
+
+static void a_node_that_keeps_all_data_loses_to_a_longer_log(void **state)
+{
+	(void) state;
+	start_cluster_with_keepers();
+	for (NdNodeId id = 4; id <= 5; id++)
+		cut_link(1, id, true);
+	commit_at(3);
+	kit_stop(kit, 1, true);
+	kit_stop(kit, 2, true);
+	recover_on(3);
+}
+
 /* The lost nodes are only cut off, and continue to commit among themselves. */
 static void the_other_history_is_discarded(void **state)
 {
@@ -697,6 +732,8 @@ int main(void)
 		TEST(a_majority_or_a_group_without_rows_is_refused),
 		TEST(no_recovery_begins_without_the_sequencer),
 		TEST(the_most_advanced_replica_survives),
+		TEST(a_node_that_keeps_all_data_wins_a_tie),
+		TEST(a_node_that_keeps_all_data_loses_to_a_longer_log),
 		TEST(the_other_history_is_discarded),
 		TEST(an_evicted_node_can_neither_read_nor_commit),
 		TEST(old_rows_are_stale_even_if_the_node_is_placed_again),

@@ -9,7 +9,9 @@
  *     REQUEST  the fields of RecoveryRequest
  *     RESULT   start index, the fields of RecoveryReport
  *
- * Invariant: a survivor is chosen only from a round that every connected node has answered.
+ * Invariants:
+ * 1. A survivor is chosen only from a round that every connected node has answered.
+ * 2. No replica with all rows has a newer log than the survivor. keep_all_data only breaks a tie.
  */
 #include <string.h>
 
@@ -270,6 +272,55 @@ static bool is_more_advanced(const SurvivorState *a, const SurvivorState *b)
 		   (a->last_term == b->last_term && a->last_index > b->last_index);
 }
 
+/* A node that is leaving or needs a node copy is about to lose its slots anyway. */
+static bool keeps_all_data(const Node *n, NdNodeId node)
+{
+	const RaftMember *m = raft_configuration_find(&n->goal, node);
+	WireMember member;
+
+	return m != NULL && wire_member_from_raft(m, &member) == ND_OK && member.keep_all_data &&
+		   !member.leaving && node__whole(n, node);
+}
+
+/*
+ * Rank a node by how likely it is to have logical slots, which it drops unless it is the survivor.
+ * It needs all groups for them. If several groups are lost, only the survivor of the previous
+ * recovery still has the unconsumed changes, even if the other nodes have reloaded that group.
+ */
+static uint64_t rank_by_slots(const Node *n, NdNodeId node)
+{
+	uint64_t record_index = 0;
+
+	if (!keeps_all_data(n, node))
+		return 0;
+	for (uint32_t i = 0; i < n->n_groups; i++)
+	{
+		const NodeGroup *g = n->groups[i];
+		const GroupRecovery *earlier = node__recovery(g);
+
+		if (earlier != NULL && earlier->survivor == node && earlier->record_index > record_index)
+			record_index = earlier->record_index;
+		if (node__placement(g) != NULL && node__reported_state(g, node) != REPLICA_READY)
+			return 1;
+	}
+	return 2 + record_index;
+}
+
+/* Invariant 2. Among nodes that keep all data, the node ID decides last, so all callers agree. */
+static bool is_better_survivor(const Node *n, const SurvivorState *a, const SurvivorState *b)
+{
+	uint64_t rank_a;
+	uint64_t rank_b;
+
+	if (is_more_advanced(a, b))
+		return true;
+	if (is_more_advanced(b, a))
+		return false;
+	rank_a = rank_by_slots(n, a->node);
+	rank_b = rank_by_slots(n, b->node);
+	return rank_a > rank_b || (rank_a == rank_b && rank_a > 0 && a->node < b->node);
+}
+
 static NdStatus copy_result(const GroupRecovery *recorded, NodeRecovery *recovery)
 {
 	if (!recorded->has_result)
@@ -303,7 +354,7 @@ static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 		is_working |= state->leads_majority;
 		if (state->known_commit > recovery->known_commit)
 			recovery->known_commit = state->known_commit;
-		if (state->has_rows && is_more_advanced(state, best))
+		if (state->has_rows && is_better_survivor(g->node, state, best))
 			best = state;
 	}
 	recovery->was_finished = is_working && recovery->stage == RECOVERY_ASKING && earlier != NULL &&

@@ -105,6 +105,67 @@ static void warn_about_losses(int group, const NodeRecovery *r)
 					 "nodedb.remove_node().")));
 }
 
+static List *list_members_with_all_data(void)
+{
+	List *members = NIL;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		if (nodedb_shared->members[i].keep_all_data)
+			members = lappend(members, memcpy(palloc(sizeof(NodeMember)),
+											  &nodedb_shared->members[i], sizeof(NodeMember)));
+	LWLockRelease(nodedb_shared->status_lock);
+	return members;
+}
+
+static bool has_ready_replica(NdNodeId node, NdGroupId group)
+{
+	NodeGroupReplicas all;
+
+	replicas_get(group, &all);
+	for (uint32 i = 0; i < all.count; i++)
+		if (all.replicas[i].node == node)
+			return all.replicas[i].state == REPLICA_READY;
+	return false;
+}
+
+/*
+ * Return a group whose rows the node gives up, or 0. The survivor does so with another lost group
+ * that holds up the recovery.
+ */
+static NdGroupId find_discarded_group(NdNodeId node, const NodeRecovery *r)
+{
+	if (node != r->survivor)
+		return r->group;
+	for (NdGroupId group = PLACEMENT_DEFAULT + 1; group <= placement_groups(); group++)
+		if (group != r->group && replica_status_is_placed(group) && !has_ready_replica(node, group))
+			return group;
+	return 0;
+}
+
+/* The nodes are not asked whether they have slots, because they may have dropped them already. */
+static void warn_about_slots(const NodeRecovery *r)
+{
+	List *members = list_members_with_all_data();
+	ListCell *cell;
+
+	foreach (cell, members)
+	{
+		const NodeMember *member = lfirst(cell);
+		NdGroupId group = find_discarded_group(member->node, r);
+
+		if (group != 0)
+			ereport(WARNING,
+					(errmsg("node \"%s\" loses its logical replication slots, if it has any",
+							member->name),
+					 errdetail("The node has nodedb.keep_all_data, but does not keep its rows of "
+							   "data group %u.",
+							   group),
+					 errhint("Connect its consumers to a node that has kept its slots, or "
+							 "resynchronize them.")));
+	}
+}
+
 /* recover_group(group_id int) */
 Datum nodedb_recover_group(PG_FUNCTION_ARGS)
 {
@@ -122,6 +183,7 @@ Datum nodedb_recover_group(PG_FUNCTION_ARGS)
 	c->timeout_ms = RECOVERY_TIMEOUT_MS;
 	r = &command_wait(c, COMMAND_RECOVER)->recovery;
 	warn_about_losses(group, r);
+	warn_about_slots(r);
 
 	char *columns[] = {psprintf("%u", r->survivor),
 					   psprintf(UINT64_FORMAT, (uint64) r->report.kept_index),
