@@ -505,4 +505,20 @@ def a_node_that_keeps_all_data_survives_with_its_slots(_):
         poll("both changes after a restart", lambda: streamed_keys(c, 4) == [1, 2], SECONDS)
 
 
+@long_test
+def lost_nodes_are_removed_one_at_a_time(_):
+    with cluster_with_slots() as c:
+        c.execute(1, "INSERT INTO two VALUES (1)")
+        lose_nodes_2_and_3(c)
+        for group in (2, 3):
+            recover_with_slots(c, group)
+        with c.connect(1) as session:
+            session.execute("SET statement_timeout = '30 s'")
+            for node in (2, 3):
+                session.execute("SELECT nodedb.remove_node(%d)" % node)
+        replicas.wait_settled(c)
+        equal(replicas.holders(c, 2), [1, 4, 5])
+        equal(keys_of(c, 5, "two"), {1})
+
+
 main()

@@ -330,6 +330,45 @@ static void a_node_that_keeps_all_data_loses_to_a_longer_log(void **state)
 	recover_on(3);
 }
 
+static void an_evicted_node_gets_no_replica_until_it_returns(void **state)
+{
+	NodeRecovery recovery;
+
+	(void) state;
+	start_cluster_with_keepers();
+	kit_stop(kit, 1, true);
+	kit_stop(kit, 2, true);
+	await_loss();
+	assert_int_equal(call_recovery(&recovery), ND_OK);
+	finish_moves();
+	assert_int_equal(count_ready(), 3);
+	assert_true(node__is_group_voter(node__group(node_of(5), GROUP), 5));
+	remove_node(1);
+	WAIT_FOR(kit_status(kit, node_count, ND_GROUP_META)->n_replicas == 4);
+	start_node(2);
+	WAIT_FOR(hosts[2].drops == 1 && hosts[2].state == REPLICA_READY);
+}
+
+/* Node 4 is the only node that could replace a replica, and the group keeps its majority. */
+static void only_a_running_node_waits_for_a_replacement_that_is_down(void **state)
+{
+	(void) state;
+	start_cluster(5, 3);
+	node_set_keep_all_data(node_of(5), true);
+	WAIT_FOR(hosts[5].state == REPLICA_READY);
+	finish_moves();
+	kit_stop(kit, 4, true);
+	remove_node(3);
+	run_ticks(20 * KIT_ELECTION);
+	assert_int_equal(hosts[3].drops, 0);
+	assert_int_equal(kit_status(kit, node_count, ND_GROUP_META)->n_replicas, 5);
+	kit_stop(kit, 3, true);
+	WAIT_FOR(kit_status(kit, node_count, ND_GROUP_META)->n_replicas == 4);
+	commit_at(1);
+	start_node(4);
+	WAIT_FOR(hosts[4].state == REPLICA_READY);
+}
+
 /* The lost nodes are only cut off, and continue to commit among themselves. */
 static void the_other_history_is_discarded(void **state)
 {
@@ -734,6 +773,8 @@ int main(void)
 		TEST(the_most_advanced_replica_survives),
 		TEST(a_node_that_keeps_all_data_wins_a_tie),
 		TEST(a_node_that_keeps_all_data_loses_to_a_longer_log),
+		TEST(an_evicted_node_gets_no_replica_until_it_returns),
+		TEST(only_a_running_node_waits_for_a_replacement_that_is_down),
 		TEST(the_other_history_is_discarded),
 		TEST(an_evicted_node_can_neither_read_nor_commit),
 		TEST(old_rows_are_stale_even_if_the_node_is_placed_again),

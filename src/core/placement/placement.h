@@ -74,6 +74,7 @@ typedef struct PlannerNode
 	bool keep_all_data;
 	bool leaving;
 	bool connected;
+	bool evicted; /* it is not connected, and a group was recovered without it */
 	/* Only automatic moves look at these. */
 	bool lost;		 /* it has been down for so long that its replicas must be replaced */
 	bool overfilled; /* its disk has filled up while it loaded a replica */

@@ -233,12 +233,25 @@ static bool can_receive(const Planner *planner, const GroupView *view, uint32_t 
 		   (view->stages[node] == 0 || view->stages[node] == PLACED_LEAVING);
 }
 
-/* Return the best node for another replica, or NONE. A disconnected node could not load its rows. */
+static bool has_connected_source(const PlannerCluster *cluster, const GroupView *view)
+{
+	for (uint32_t i = 0; i < cluster->count; i++)
+		if (view->stages[i] == PLACED_LEAVING && cluster->nodes[i].connected)
+			return true;
+	return false;
+}
+
+/*
+ * Return the best node for another replica, or NONE. A disconnected node could not load its rows.
+ * An evicted one is not expected back, and would take the vote of a node that keeps all data. It is
+ * chosen only if a working replica would otherwise be released without a replacement.
+ */
 static uint32_t choose_addition(const Planner *planner, const GroupView *view)
 {
 	const PlannerCluster *cluster = planner->cluster;
 	uint32_t best = NONE;
 	uint64_t lowest = UINT64_MAX;
+	bool skips_evicted = !has_connected_source(cluster, view);
 
 	for (uint32_t i = 0; i < cluster->count; i++)
 	{
@@ -246,6 +259,8 @@ static uint32_t choose_addition(const Planner *planner, const GroupView *view)
 			score_of(!cluster->nodes[i].connected, zone_neighbors(cluster, view, i, NONE),
 					 view->stages[i] != PLACED_LEAVING, planner->loads[i]);
 
+		if (skips_evicted && cluster->nodes[i].evicted)
+			continue;
 		if (can_receive(planner, view, i) && score < lowest)
 		{
 			best = i;

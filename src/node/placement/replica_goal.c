@@ -7,7 +7,8 @@
  * Invariants:
  * 1. A record is proposed only when all earlier records and configurations have been delivered.
  * 2. A replica is released only when every wanted voter has been ready, none reports otherwise, and a
- *    majority of them reports that it is ready now.
+ *    majority of them reports that it is ready now. For a replica whose node is down and is being
+ *    removed, the wanted voters that are down need not have been ready. The majority is the same.
  * 3. A released replica is forgotten only when the group's leader reports a committed configuration
  *    without it. A member leaves group 0 only when no group names it (member.c).
  * 4. The placement ends only when every member holds every group.
@@ -145,18 +146,21 @@ static void describe_cluster(const Node *n, PlannerCluster *cluster)
 	for (uint32_t i = 0; i < n->goal.n; i++)
 	{
 		uint32_t first = 0;
+		bool connected;
 
 		if (wire_member_from_raft(&n->goal.members[i], &m) != ND_OK || m.witness)
 			continue;
 		memcpy(zones[cluster->count], m.zone, ND_ZONE_MAX);
 		while (strcmp(zones[first], m.zone) != 0)
 			first++;
+		connected = m.node == n->config.self || node__connected(n, m.node);
 		cluster->nodes[cluster->count++] =
 			(PlannerNode){.node = m.node,
 						  .zone = m.zone[0] != '\0' ? first + 1 : 0,
 						  .keep_all_data = m.keep_all_data,
 						  .leaving = m.leaving,
-						  .connected = m.node == n->config.self || node__connected(n, m.node)};
+						  .connected = connected,
+						  .evicted = !connected && node__is_fenced(n, m.node)};
 	}
 }
 
@@ -243,8 +247,17 @@ static bool reports_stale(const NodeGroup *g, const PlacedReplica *r)
 	return flags != 0 && (flags & (REPORT_STATE | REPORT_HAS_LOG)) == REPLICA_READY;
 }
 
+static bool is_removed_while_down(const PlannerCluster *cluster, NdNodeId node)
+{
+	for (uint32_t i = 0; i < cluster->count; i++)
+		if (cluster->nodes[i].node == node)
+			return cluster->nodes[i].leaving && !cluster->nodes[i].connected;
+	return false;
+}
+
 /* Invariant 2. */
-static bool wanted_replicas_suffice(const NodeGroup *g, const GroupPlacement *placed)
+static bool wanted_replicas_suffice(const NodeGroup *g, const GroupPlacement *placed,
+									bool is_source_gone)
 {
 	const Node *n = g->node;
 	uint32_t voters = 0;
@@ -259,7 +272,7 @@ static bool wanted_replicas_suffice(const NodeGroup *g, const GroupPlacement *pl
 		voters++;
 		if (reports_ready(g, r))
 			ready++;
-		else if (r->stage != PLACED_HELD || r->node == n->config.self ||
+		else if ((r->stage != PLACED_HELD && !is_source_gone) || r->node == n->config.self ||
 				 node__connected(n, r->node))
 			return false;
 	}
@@ -275,10 +288,11 @@ static bool has_let_go(const NodeGroup *g, const GroupPlacement *placed)
 }
 
 /* `placed` equals the delivered placement, to which the reports refer. */
-static void advance_group(const NodeGroup *g, GroupPlacement *placed)
+static void advance_group(const NodeGroup *g, GroupPlacement *placed, const PlannerCluster *cluster)
 {
 	bool forgets = has_let_go(g, placed);
-	bool releases = wanted_replicas_suffice(g, placed) && !node__is_being_split(g);
+	bool releases = wanted_replicas_suffice(g, placed, false) && !node__is_being_split(g);
+	bool releases_gone = wanted_replicas_suffice(g, placed, true) && !node__is_being_split(g);
 	uint32_t kept = 0;
 
 	for (uint32_t i = 0; i < placed->count; i++)
@@ -291,7 +305,8 @@ static void advance_group(const NodeGroup *g, GroupPlacement *placed)
 			r.stage = PLACED_HELD;
 		else if (r.stage == PLACED_HELD && reports_stale(g, &r))
 			r.stage = PLACED_ADDING;
-		else if (r.stage == PLACED_LEAVING && releases)
+		else if (r.stage == PLACED_LEAVING &&
+				 (is_removed_while_down(cluster, r.node) ? releases_gone : releases))
 			r.stage = PLACED_RELEASED;
 		placed->replicas[kept++] = r;
 	}
@@ -331,7 +346,7 @@ void node__lead_placement(Node *n)
 	node__plan_automatic_moves(n, next, &cluster);
 	for (NdGroupId id = PLACEMENT_FIRST_GROUP; id <= cluster.last_group; id++)
 		if (placement_group_equal(&next->groups[id], &n->replicas->placement->groups[id]))
-			advance_group(node__group(n, id), &next->groups[id]);
+			advance_group(node__group(n, id), &next->groups[id], &cluster);
 	if (next->factor == 0 && !differs(next, n->replicas->placement) &&
 		is_everywhere(n, next, &cluster))
 		memset(next, 0, sizeof(*next));
