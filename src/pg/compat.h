@@ -265,11 +265,8 @@ static inline void *pg_next_in_list(dlist_head *list, dlist_node *node, size_t o
 #endif
 
 /* ---- 15 to 17: features added in 18 ---- */
-
 #if PG_VERSION_NUM < 180000
 #define RBTXN_IS_PREPARED RBTXN_PREPARE
-#endif
-#if PG_VERSION_NUM < 180000
 #define pg_noreturn pg_attribute_noreturn()
 #define pg_show_process() pgstat_bestart()
 #define pg_primary_key(rel) RelationGetPrimaryKeyIndex(rel) /* unlike rd_pkindex never deferrable */

@@ -5,8 +5,8 @@
  * 1. As in heap, a request waits only for holders. One that conflicts with no holder passes the
  *    waiters. When a lock is released, waiters are served oldest first.
  * 2. Requests of one node in one exclusive mode can hold a key together, because heap orders them
- *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do. The
- *    holder of a value may wait in heap for something else, so a cycle lets a neighbor pass.
+ *    there. That saves a round trip for each. While another node waits, at most BATCH_MAX do. If that
+ *    limit makes a request for a value part of a deadlock, the request is granted anyway.
  * 3. No request is granted while another node has a conflicting table grant that covers its key.
  * 4. A LOCKS_NOWAIT request is not refused because of a holder whose commit is in the log but not
  *    delivered yet: its client may have heard of that commit from another node.

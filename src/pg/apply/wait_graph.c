@@ -123,7 +123,10 @@ static long next_due_ms(const LockWait *wait, long age)
 	return age < wait->timeout_ms ? Min(next, wait->timeout_ms) : next;
 }
 
-/* PostgreSQL does not see a wait for another process's work, so the cycle's other members ask. */
+/*
+ * A yielding wait asks for a check early, so that it fails before PostgreSQL's detector picks another
+ * victim. That detector cannot see LOCK_WAIT_OTHER, so such a wait leaves the check to the others.
+ */
 static long first_due_ms(const LockWait *wait)
 {
 	if (wait->kind == LOCK_WAIT_TABLE ||

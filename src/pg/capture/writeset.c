@@ -107,8 +107,8 @@ static struct
 	bool		joined;			/* value keys have become one of their table */
 	bool		has_utility;	/* or had, before a rollback to a savepoint */
 	bool		has_emptied;	/* likewise */
-	uint64		first_utility_end;	/* in the body, or 0 if it has no utility record */
 	bool		changes_reference;	/* likewise */
+	uint64		first_utility_end;	/* in the body, or 0 if it has no utility record */
 	uint32		n_reference_locks;	/* including those that were rolled back */
 	uint64		reference_locks[REFERENCE_LOCKS_MAX];	/* their hashes */
 	uint32		first_reference_lock;	/* the first one since the last rollback */

@@ -26,7 +26,7 @@ typedef struct HeldPart
 struct HeldTransaction
 {
 	TransactionId xid;
-	ReorderBufferTXN *txn; /* or NULL if PostgreSQL has decoded none of its records */
+	ReorderBufferTXN *txn; /* or NULL if it has no changes to decode */
 	bool keeps_schema;
 	XLogRecPtr commit_lsn;
 	TimestampTz commit_time;
@@ -102,7 +102,7 @@ static void publish_catalog_changes(LogicalDecodingContext *ctx, XLogRecordBuffe
  */
 static ReorderBufferTXN *freeze_snapshot(ReorderBuffer *buffer, TransactionId xid)
 {
-	/* This is the only public function that looks up a transaction. It leaves it in a cache. */
+	/* No public function returns a transaction, but this one leaves it in a cache. */
 	if (!ReorderBufferXidHasBaseSnapshot(buffer, xid))
 		return NULL;
 	if (buffer->by_txn_last_xid != xid)

@@ -7,8 +7,8 @@
  * sends the groups in ascending order, and each message after the highest group that precedes it.
  *
  * A transaction that changes the schema is not sorted, because a postponed row could outlive its
- * table's definition. All nodes apply it in the order of execution anyway. The same holds for one
- * that truncates tables of several groups at once, so no change passes such a TRUNCATE.
+ * table's definition. All nodes apply it in the order of execution anyway. For a TRUNCATE of several
+ * groups' tables, the changes before it and those after it are sorted separately.
  */
 #ifndef NODEDB_DECODING_ROW_ORDER_H
 #define NODEDB_DECODING_ROW_ORDER_H
