@@ -218,7 +218,7 @@ void session_note_local_write(void)
 {
 }
 
-void read_duplicate_forget(void)
+void read_duplicate_begin_scan(void)
 {
 }
 

@@ -114,23 +114,28 @@ def a_refused_duplicate_blocks_no_writer_of_its_row(c):
     """The update writes index entries, which would wait for a stored duplicate."""
     make_counters(c, "existing")
     c.execute(1, "CREATE INDEX ON existing (n)")
-    with Sessions(c) as s:
-        inserter = s.on(REMOTE, "BEGIN; SET nodedb.stop_at = 'duplicate-found'")
-        inserter.connection.send("INSERT INTO existing VALUES (1, 0)")
-        stopped(c, REMOTE, "duplicate-found")
-        for node in 1, 2:
-            s.on(node, "SET lock_timeout = '10s'; UPDATE existing SET n = n + 1 WHERE id = 1")
-        release(c, REMOTE, "duplicate-found")
-        equal(inserter.outcome(), "23505")
+    for statement in ("INSERT INTO existing VALUES (1, 0)",
+                      "INSERT INTO existing VALUES (101, 0), (1, 0), (102, 0)",
+                      "COPY existing FROM PROGRAM 'echo 101,0; echo 1,0' (FORMAT csv)",
+                      "UPDATE existing SET id = 1 WHERE id = 2",
+                      "INSERT INTO existing VALUES (2, 0) ON CONFLICT (id) DO UPDATE SET id = 1"):
+        with Sessions(c) as s:
+            inserter = s.on(REMOTE, "BEGIN; SET nodedb.stop_at = 'remote-duplicate'")
+            inserter.connection.send(statement)
+            stopped(c, REMOTE, "remote-duplicate")
+            for node in 1, 2:
+                s.on(node, "SET lock_timeout = '10s'; UPDATE existing SET n = n + 1 WHERE id = 1")
+            release(c, REMOTE, "remote-duplicate")
+            equal(inserter.outcome(), "23505", statement)
 
 
 @test
 def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
-    make_counters(c, "moved")
+    make_counters(c, "searched")
     fails("23505", c.execute, REMOTE, """
-        WITH first AS (INSERT INTO moved VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET id = 9
+        WITH first AS (INSERT INTO searched VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET id = 9
                        RETURNING 2 AS id)
-        INSERT INTO moved VALUES ((SELECT id FROM first), 0)""")
+        INSERT INTO searched VALUES ((SELECT id FROM first), 0)""")
 
 
 @long_test
@@ -153,7 +158,7 @@ def a_duplicate_is_found_while_its_row_moves_to_an_earlier_page(c):
             inserter.connection.send("INSERT INTO wandering VALUES (1), (2)")
             updater.run(f"SELECT count(*) FROM generate_series(1, {attempt * 10})")
             updater.run("COMMIT")
-            equal(inserter.outcome() in ("23505", "40001"), True, "the INSERT has failed")
+            equal(inserter.outcome(), "23505")
             inserter.run("ROLLBACK")
             updater.run(f"UPDATE wandering SET pad = {large}")
 

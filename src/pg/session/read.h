@@ -42,8 +42,8 @@ extern void read_know_local_groups(void);
 extern void read_await_group(NdGroupId group);
 /* The check of a unique index, or of an exclusion constraint, has found this row (read_duplicate.c). root: as the index names it. */
 extern void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version);
-/* The rows that were found so far have nothing to do with the next error. */
-extern void read_duplicate_forget(void);
+/* An index scan begins. Only rows of the same scan can be duplicates of each other. */
+extern void read_duplicate_begin_scan(void);
 /* SERIALIZABLE: an index of the group's log that this transaction's snapshot surely shows. False: unknown, the snapshot was imported. */
 extern bool read_serial_base(NdGroupId group, uint64 *index);
 /* Must the reads of this transaction be certified though it changes nothing, if they are of several data groups? SERIALIZABLE, and its snapshot is not fenced. */

@@ -44,6 +44,7 @@ static struct
 	/* In a remote table, the check can find two rows, of which either can be the new one. */
 	FoundRow previous_row;
 	bool has_previous_row;
+	int rows_in_scan;
 	NameData index; /* that the error names */
 	bool is_remote;
 	bool is_pair;
@@ -54,9 +55,14 @@ void read_duplicate_forget(void)
 	found.relid = InvalidOid;
 }
 
+void read_duplicate_begin_scan(void)
+{
+	found.rows_in_scan = 0;
+}
+
 void read_duplicate_found(Relation rel, ItemPointer root, ItemPointer version)
 {
-	found.has_previous_row = found.relid == RelationGetRelid(rel);
+	found.has_previous_row = found.rows_in_scan++ > 0;
 	found.relid = RelationGetRelid(rel);
 	found.is_remote = row_storage_is_remote(rel);
 	found.previous_row = found.row;

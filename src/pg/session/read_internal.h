@@ -221,6 +221,8 @@ extern bool read_own_suffices(const QueryDesc *query);
 
 /* ---- read_duplicate.c ---- */
 
+/* Before a statement that inserts, and may not have waited. */
+extern void read_duplicate_forget(void);
 /* In PG_CATCH(), of such a statement: does the error say that a row of a distributed table has its key? Of which group? */
 extern bool read_duplicate_failed(NdGroupId *group);
 /* Then: ereports 40001 when that row is gone by now; else the error is to be thrown again. */

@@ -19,7 +19,6 @@
 #include "ddl/extension_rows.h"
 #include "locks/rows.h"
 #include "scale/keys/keys.h"
-#include "session/read.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "util/copy_line.h"
@@ -110,7 +109,6 @@ void tableam_tuple_insert(Relation rel, TupleTableSlot *slot, CommandId cid, int
 
 	if (captures)
 		lock_new_rows(rel, &slot, 1, true);
-	read_duplicate_forget();
 	row_storage_of(rel)->tuple_insert(rel, slot, cid, options, bistate);
 	direct_heap_note(rel, 1);
 	if (captures)

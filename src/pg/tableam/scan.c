@@ -101,6 +101,7 @@ struct IndexFetchTableData *tableam_index_fetch_begin(Relation rel)
 		index_aside_check_write(rel);
 	read_before_index_scan(rel);
 	on_conflict_watch_indexes(rel);
+	read_duplicate_begin_scan();
 	return row_storage_of(rel)->index_fetch_begin(rel);
 }
 
@@ -116,6 +117,8 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 		row_locks_value_found();
 		if (unlikely(IsolationIsSerializable()) && readset_wanted(scan->rel))
 			check_duplicate_is_visible(scan->rel, slot, snapshot);
+		if (row_storage_hides_writers)
+			snapshot->xmin = snapshot->xmax = InvalidTransactionId;
 	}
 	if (unlikely(IsolationIsSerializable()) && IsMVCCSnapshot(snapshot) && readset_wanted(scan->rel))
 	{

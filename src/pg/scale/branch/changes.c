@@ -7,8 +7,10 @@
 #include "failover.h"
 #include "probes.h"
 #include "request.h"
+#include "unique_entry.h"
 
 #include "capture/lock_chain.h"
+#include "state/member/cluster_version.h"
 #include "state/member/damage.h"
 #include "state/applier/index_aside.h"
 #include "locks/holders.h"
@@ -101,27 +103,62 @@ static void open_indexes(NewRows *rows)
 	}
 }
 
-/* Returns the unique indexes in which the row may have a duplicate. */
-static List *index_row(NewRows *rows, int row, bool only_summaries)
+/* The unique indexes in which a new row may have a duplicate. */
+typedef struct Conflicts
 {
+	List *indexes;
+	List *withheld; /* those of them that have no entry for the row */
+} Conflicts;
+
+/* A coordinator of release 0.6 expects every entry to be stored. */
+static Conflicts index_row(NewRows *rows, int row, bool only_summaries, bool may_withhold)
+{
+	TupleTableSlot *slot = rows->slots[row];
+	Conflicts conflicts = {NIL, NIL};
+	ResultRelInfo one;
+
 	if (!rows->rel->rd_rel->relhasindex)
-		return NIL;
+		return conflicts;
 	if (rows->estate == NULL)
 		open_indexes(rows);
 	ResetPerTupleExprContext(rows->estate);
 	rows->current = rows->sent[row];
-	return pg_index_entries_unchecked(rows->target, rows->slots[row], rows->estate, only_summaries);
+	may_withhold = may_withhold && !only_summaries && cluster_runs_0_7();
+	one = *rows->target;
+	one.ri_NumIndices = 1;
+	for (int i = 0; i < rows->target->ri_NumIndices; i++)
+	{
+		Relation index = rows->target->ri_IndexRelationDescs[i];
+
+		one.ri_IndexRelationDescs = &index;
+		one.ri_IndexRelationInfo = &rows->target->ri_IndexRelationInfo[i];
+		if (!may_withhold || !index_is_checked_at_once(index))
+			conflicts.indexes =
+				list_concat(conflicts.indexes,
+							pg_index_entries_unchecked(&one, slot, rows->estate, only_summaries));
+		else if (!unique_entry_insert(&one, slot, rows->estate))
+		{
+			conflicts.indexes = lappend_oid(conflicts.indexes, RelationGetRelid(index));
+			conflicts.withheld = lappend_oid(conflicts.withheld, RelationGetRelid(index));
+		}
+	}
+	return conflicts;
 }
 
-static void put_new_version(StringInfo reply, TupleTableSlot *slot, const List *conflicts)
+static void put_new_version(StringInfo reply, TupleTableSlot *slot, Conflicts conflicts)
 {
 	ListCell *cell;
 
-	branch_failover_note_version(slot, conflicts);
+	branch_failover_note_version(slot, conflicts.indexes);
 	storage_put_version(reply, slot);
-	pq_sendint16(reply, list_length(conflicts));
-	foreach (cell, conflicts)
+	pq_sendint16(reply, list_length(conflicts.indexes) |
+							(conflicts.withheld != NIL ? CONFLICTS_WITHHELD : 0));
+	foreach (cell, conflicts.indexes)
+	{
 		protocol_put_string(reply, get_rel_name(lfirst_oid(cell)));
+		if (conflicts.withheld != NIL)
+			pq_sendbyte(reply, list_member_oid(conflicts.withheld, lfirst_oid(cell)));
+	}
 }
 
 static void end_new_rows(NewRows *rows)
@@ -144,64 +181,29 @@ static void put_result(StringInfo reply, Relation rel, TM_Result result,
 	pq_sendbyte(reply, failure->traversed);
 }
 
-/* Whether a committed or own row has the first row's value in an index that is checked at once. */
-static bool has_duplicate(NewRows *rows)
-{
-	TupleTableSlot *existing = table_slot_create(rows->rel, NULL);
-	bool found = false;
-	ExprContext *context;
-
-	open_indexes(rows);
-	context = GetPerTupleExprContext(rows->estate);
-	context->ecxt_scantuple = rows->slots[0];
-	rows->current = rows->sent[0];
-	for (int i = 0; !found && i < rows->target->ri_NumIndices; i++)
-	{
-		Relation index = rows->target->ri_IndexRelationDescs[i];
-		IndexInfo *info = rows->target->ri_IndexRelationInfo[i];
-		Datum values[INDEX_MAX_KEYS];
-		bool nulls[INDEX_MAX_KEYS];
-
-		if (!index_is_checked_at_once(index) || !ExecQual(info->ii_PredicateState, context))
-			continue;
-		FormIndexDatum(info, rows->slots[0], rows->estate, values, nulls);
-		found = index_can_conflict(index, nulls) &&
-				index_fetch_by_value(rows->rel, RelationGetRelid(index), values, nulls, existing);
-	}
-	ExecDropSingleTupleTableSlot(existing);
-	return found;
-}
-
-/* Returns false if it has stored nothing because of a duplicate. */
-static bool serve_insert(Relation rel, CommandId command, StringInfo request, StringInfo reply)
+static void serve_insert(Relation rel, CommandId command, StringInfo request, StringInfo reply)
 {
 	const TableAmRoutine *heap = GetHeapamTableAmRoutine();
-	InsertMode mode = (InsertMode) pq_getmsgbyte(request);
+	bool speculative = pq_getmsgbyte(request);
 	NewRows rows;
 
 	get_new_rows(&rows, rel, request);
-	if (mode == INSERT_UNLESS_DUPLICATE && has_duplicate(&rows))
-	{
-		end_new_rows(&rows);
-		return false;
-	}
 	for (int i = 0; i < rows.count; i++)
 	{
 		TupleTableSlot *slot = rows.slots[i];
 
 		CHECK_FOR_INTERRUPTS();
 		inserted_row = i;
-		if (mode == INSERT_SPECULATIVE)
+		if (speculative)
 			heap->tuple_insert_speculative(
 				rel, slot, command, 0, NULL,
 				SpeculativeInsertionLockAcquire(GetCurrentTransactionId()));
 		else
 			heap->tuple_insert(rel, slot, command, 0, NULL);
-		put_new_version(reply, slot, index_row(&rows, i, false));
+		put_new_version(reply, slot, index_row(&rows, i, false, true));
 		inserted_row = -1;
 	}
 	end_new_rows(&rows);
-	return true;
 }
 
 void changes_put_failed_row(StringInfo reply)
@@ -244,9 +246,10 @@ static void serve_update(Relation rel, CommandId command, StringInfo request, St
 	pq_sendbyte(reply, mode);
 	pq_sendbyte(reply, indexes);
 	if (result == TM_Ok)
-		put_new_version(
-			reply, rows.slots[0],
-			pg_changed_indexes(indexes) ? index_row(&rows, 0, pg_changed_summaries(indexes)) : NIL);
+		put_new_version(reply, rows.slots[0],
+						pg_changed_indexes(indexes)
+							? index_row(&rows, 0, pg_changed_summaries(indexes), true)
+							: (Conflicts){NIL, NIL});
 	end_new_rows(&rows);
 }
 
@@ -327,7 +330,7 @@ static void replace_version(NewRows *rows, ItemPointer tid, CommandId command)
 
 	expect_success(rows->rel, result == TM_Ok);
 	if (pg_changed_indexes(indexes))
-		(void) index_row(rows, 0, pg_changed_summaries(indexes));
+		(void) index_row(rows, 0, pg_changed_summaries(indexes), false);
 }
 
 static void update_queued(NewRows *rows, ItemPointer old_tid, CommandId command, StringInfo request,
@@ -431,8 +434,8 @@ void changes_serve(StorageOp op, Relation rel, StringInfo request, StringInfo re
 	switch (op)
 	{
 		case STORAGE_INSERT:
-			if (serve_insert(rel, command, request, reply))
-				probes_serve(request, reply);
+			serve_insert(rel, command, request, reply);
+			probes_serve(request, reply);
 			break;
 		case STORAGE_CONFIRM:
 			serve_confirm(rel, request);

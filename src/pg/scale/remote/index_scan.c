@@ -7,6 +7,8 @@
  *
  * A branch inserts a row's index entries together with the row, and reports possible duplicates. The
  * executor's insertion here only confirms those, so errors come at the same point as in PostgreSQL.
+ *
+ * Invariant: a row whose entry the branch has withheld fails its statement, unless it is speculative.
  */
 #include "index_limits.h"
 #include "insert_batch.h"
@@ -16,6 +18,7 @@
 #include "capture/global_keys.h"
 #include "capture/writeset_internal.h"
 #include "state/replica/row_storage.h"
+#include "stop_event.h"
 
 #include "access/amapi.h"
 #include "access/genam.h"
@@ -27,6 +30,9 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+
+/* A scan can miss a row whose update commits meanwhile. */
+#define WITHHELD_SCANS_MAX 5
 
 typedef struct RemoteFetch
 {
@@ -197,7 +203,7 @@ bool index_is_checked_at_once(Relation index)
 		   index->rd_index->indisvalid && index->rd_rel->relam == BTREE_AM_OID;
 }
 
-bool index_can_conflict(Relation index, const bool *nulls)
+static bool can_conflict(Relation index, const bool *nulls)
 {
 	for (int i = 0; i < IndexRelationGetNumberOfKeyAttributes(index); i++)
 		if (nulls[i])
@@ -216,7 +222,7 @@ static bool has_rows(Relation rel, Relation index, const Datum *values, const bo
 	IndexScanDesc scan;
 	int found = 0;
 
-	if (!index_can_conflict(index, nulls))
+	if (!can_conflict(index, nulls))
 		return false;
 	for (int i = 0; i < key_count; i++)
 		index_init_equality_key(&keys[i], index, i, values[i], nulls[i]);
@@ -232,29 +238,21 @@ static bool has_rows(Relation rel, Relation index, const Datum *values, const bo
 	return found == count;
 }
 
-/* The row that was inserted is one of those that the scan finds. */
-bool index_has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls)
+bool index_has_duplicate(Relation rel, Relation index, const Datum *values, const bool *nulls,
+						 EntryState entry)
 {
-	return has_rows(rel, index, values, nulls, 2);
-}
-
-void index_check_new_row(Relation rel, TupleTableSlot *row)
-{
-	ListCell *cell;
-
-	foreach (cell, RelationGetIndexList(rel))
-	{
-		Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
-		KeyIndex *key = relation_find_key_index(rel, lfirst_oid(cell));
-		Datum values[INDEX_MAX_KEYS];
-		bool nulls[INDEX_MAX_KEYS];
-
-		if (key != NULL && index_is_checked_at_once(index) &&
-			keys_index_values(rel, key, row, values, nulls) &&
-			has_rows(rel, index, values, nulls, 1))
-			index_raise_duplicate(rel, index, values, nulls);
-		index_close(index, NoLock);
-	}
+	STOP_EVENT("remote-duplicate");
+	/* A stored entry is one of those that the scan finds. */
+	if (entry != ENTRY_WITHHELD)
+		return has_rows(rel, index, values, nulls, 2);
+	for (int attempt = 0; attempt < WITHHELD_SCANS_MAX; attempt++)
+		if (has_rows(rel, index, values, nulls, 1))
+			return true;
+	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+					errmsg("could not serialize access due to concurrent update"),
+					errdetail("A row with the same key in index \"%s\" has just been changed.",
+							  RelationGetRelationName(index)),
+					errhint("Retry the transaction.")));
 }
 
 bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values, const bool *nulls,
@@ -286,24 +284,29 @@ void index_raise_duplicate(Relation rel, Relation index, Datum *values, bool *nu
 					errtableconstraint(rel, RelationGetRelationName(index))));
 }
 
-void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls)
-{
-	if (index_has_duplicate(rel, index, values, nulls))
-		index_raise_duplicate(rel, index, values, nulls);
-}
-
 static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer tid, Relation rel,
 						 IndexUniqueCheck check, bool unchanged, struct IndexInfo *info)
 {
+	const RowConflict *conflict;
+	EntryState entry;
+
 	if (!row_storage_is_remote(rel))
 		return index_original_routine(index)->aminsert(index, values, nulls, tid, rel, check,
 													   unchanged, info);
-	if (check == UNIQUE_CHECK_NO || remote_is_empty() ||
-		(check != UNIQUE_CHECK_EXISTING && !modify_may_conflict(index, tid)))
+	if (check == UNIQUE_CHECK_NO || remote_is_empty())
 		return true;
-	if (check == UNIQUE_CHECK_PARTIAL)
+	conflict = modify_find_conflict(rel, tid);
+	if (check == UNIQUE_CHECK_EXISTING)
+		entry = ENTRY_DOUBTFUL;
+	else
+		entry = conflict != NULL ? modify_entry_of(conflict, index) : ENTRY_UNIQUE;
+	if (entry == ENTRY_UNIQUE)
+		return true;
+	/* The executor removes a speculative row. Any other caller might keep it without its entry. */
+	if (check == UNIQUE_CHECK_PARTIAL && (entry == ENTRY_DOUBTFUL || conflict->is_speculative))
 		return false;
-	index_check_duplicate(rel, index, values, nulls);
+	if (index_has_duplicate(rel, index, values, nulls, entry))
+		index_raise_duplicate(rel, index, values, nulls);
 	return true;
 }
 

@@ -115,16 +115,19 @@ static void check_conflict(const Batch *batch, Relation rel, const RowConflict *
 	foreach (cell, RelationGetIndexList(rel))
 	{
 		Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
+		EntryState entry = modify_entry_of(conflict, index);
 		Datum values[INDEX_MAX_KEYS];
 		bool nulls[INDEX_MAX_KEYS];
 
-		if (index->rd_index->indisunique && modify_conflict_names(conflict, index))
+		if (index->rd_index->indisunique && entry != ENTRY_UNIQUE)
 		{
 			FormIndexDatum(BuildIndexInfo(index), row, estate, values, nulls);
-			if (batch->upsert == NULL || !upsert_has_searched(batch->upsert, index))
-				index_check_duplicate(rel, index, values, nulls);
-			else if (index_has_duplicate(rel, index, values, nulls))
-				raise_concurrent_insert(rel);
+			if (index_has_duplicate(rel, index, values, nulls, entry))
+			{
+				if (batch->upsert != NULL && upsert_has_searched(batch->upsert, index))
+					raise_concurrent_insert(rel);
+				index_raise_duplicate(rel, index, values, nulls);
+			}
 		}
 		index_close(index, RowExclusiveLock);
 	}

@@ -38,15 +38,15 @@
  */
 static List *conflicts;
 
-bool modify_conflict_names(const RowConflict *conflict, Relation index)
+EntryState modify_entry_of(const RowConflict *conflict, Relation index)
 {
 	for (int i = 0; i < conflict->index_count; i++)
-		if (strcmp(NameStr(conflict->indexes[i]), RelationGetRelationName(index)) == 0)
-			return true;
-	return false;
+		if (strcmp(NameStr(conflict->indexes[i].name), RelationGetRelationName(index)) == 0)
+			return conflict->indexes[i].is_withheld ? ENTRY_WITHHELD : ENTRY_DOUBTFUL;
+	return ENTRY_UNIQUE;
 }
 
-bool modify_may_conflict(Relation index, ItemPointer tid)
+const RowConflict *modify_find_conflict(Relation rel, ItemPointer tid)
 {
 	ListCell *cell;
 
@@ -54,11 +54,10 @@ bool modify_may_conflict(Relation index, ItemPointer tid)
 	{
 		RowConflict *conflict = lfirst(cell);
 
-		if (conflict->relid == index->rd_index->indrelid &&
-			ItemPointerEquals(&conflict->tid, tid) && modify_conflict_names(conflict, index))
-			return true;
+		if (conflict->relid == RelationGetRelid(rel) && ItemPointerEquals(&conflict->tid, tid))
+			return conflict;
 	}
-	return false;
+	return NULL;
 }
 
 /*
@@ -103,21 +102,26 @@ static void put_new_rows(Request *request, TupleTableSlot **slots, StringInfo *v
 static void get_conflict(StringInfo reply, HeapTuple version, int row, List **list,
 						 MemoryContext context)
 {
-	int count = (int) pq_getmsgint(reply, 2);
+	int header = (int) pq_getmsgint(reply, 2);
+	int count = header & ~CONFLICTS_WITHHELD;
 	MemoryContext caller;
 	RowConflict *conflict;
 
 	if (count == 0)
 		return;
 	caller = MemoryContextSwitchTo(context);
-	conflict = palloc0(offsetof(RowConflict, indexes) + count * sizeof(NameData));
+	conflict = palloc0(offsetof(RowConflict, indexes) + count * sizeof(IndexConflict));
 	*list = lappend(*list, conflict);
 	MemoryContextSwitchTo(caller);
 	conflict->relid = version->t_tableOid;
 	conflict->tid = version->t_self;
 	conflict->row = row;
-	while (conflict->index_count < count)
-		namestrcpy(&conflict->indexes[conflict->index_count++], pq_getmsgrawstring(reply));
+	conflict->index_count = count;
+	for (int i = 0; i < count; i++)
+	{
+		namestrcpy(&conflict->indexes[i].name, pq_getmsgrawstring(reply));
+		conflict->indexes[i].is_withheld = (header & CONFLICTS_WITHHELD) && pq_getmsgbyte(reply);
+	}
 }
 
 /* The version is kept for AFTER triggers. */
@@ -159,16 +163,14 @@ static List *put_parent_probes(Request *request, TupleTableSlot *slot)
 	return probes;
 }
 
-/* Returns false if the row was not stored, because of INSERT_UNLESS_DUPLICATE. */
-static bool insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
-						InsertMode mode)
+static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
+						bool speculative)
 {
 	StringInfo *values;
 	ItemPointerData *tids;
 	Request request;
 	StringInfo reply;
 	List *probes;
-	int mode_at;
 	int rows_end;
 
 	if (remote_is_empty())
@@ -179,7 +181,7 @@ static bool insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 			slots[i]->tts_tableOid = RelationGetRelid(rel);
 		}
 		index_proxies_install(rel);
-		return true;
+		return;
 	}
 	values = palloc(count * sizeof(StringInfo));
 	for (int i = 0; i < count; i++)
@@ -189,33 +191,25 @@ static bool insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	}
 	copy_lines_select(-1);
 	begin_change(&request, STORAGE_INSERT, rel, command);
-	mode_at = request.bytes.len;
-	pq_sendbyte(&request.bytes, mode);
+	pq_sendbyte(&request.bytes, speculative);
 	put_new_rows(&request, slots, values, count);
 	pfree(values);
 	rows_end = request.bytes.len;
 	probes = count == 1 ? put_parent_probes(&request, slots[0]) : NIL;
 	tids = palloc(count * sizeof(ItemPointerData));
 	reply = request_send(&request, true);
-	if (reply->cursor == reply->len)
-	{
-		request.is_unrecorded = false;
-		request_end(&request);
-		return false;
-	}
 	for (int i = 0; i < count; i++)
 	{
 		get_new_version(reply, rel, slots[i], i, command);
 		tids[i] = slots[i]->tts_tid;
 	}
+	if (speculative && conflicts != NIL)
+		((RowConflict *) linitial(conflicts))->is_speculative = true;
 	probe_get(&request, probes, reply);
 	request.bytes.len = rows_end;
-	if (mode == INSERT_UNLESS_DUPLICATE) /* a replay must store the row */
-		request.bytes.data[mode_at] = INSERT_PLAIN;
 	redo_record(&request, TM_Ok, NULL, tids, count);
 	request_end(&request);
 	index_proxies_install(rel);
-	return true;
 }
 
 List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows, int count,
@@ -229,7 +223,7 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 	StringInfo reply;
 
 	begin_change(&request, STORAGE_INSERT, rel, command);
-	pq_sendbyte(&request.bytes, INSERT_PLAIN);
+	pq_sendbyte(&request.bytes, false);
 	begin_new_rows(&request, count);
 	appendBinaryStringInfo(&request.bytes, rows->data, rows->len);
 	tids = palloc(count * sizeof(ItemPointerData));
@@ -252,26 +246,17 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 	return found;
 }
 
-/*
- * A stored duplicate would block the existing row's writers until the rollback. If one of them is the
- * applier, the client would get 40001 instead of 23505.
- */
 static void insert(Relation rel, TupleTableSlot *slot, CommandId command, int options,
 				   BulkInsertState state)
 {
-	InsertMode mode = cluster_runs_0_7() ? INSERT_UNLESS_DUPLICATE : INSERT_PLAIN;
-
-	if ((!remote_is_empty() && insert_batch_add(rel, slot, command)) ||
-		insert_rows(rel, &slot, 1, command, mode))
-		return;
-	index_check_new_row(rel, slot);
-	(void) insert_rows(rel, &slot, 1, command, INSERT_PLAIN);
+	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
+		insert_rows(rel, &slot, 1, command, false);
 }
 
 static void insert_many(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						int options, BulkInsertState state)
 {
-	(void) insert_rows(rel, slots, count, command, INSERT_PLAIN);
+	insert_rows(rel, slots, count, command, false);
 	/* The executor must find a row that may have a duplicate by its tuple ID. */
 	if (conflicts != NIL || !trigger_rows_are_needed(rel) || insert_batch_needs_tuple_ids(rel))
 		return;
@@ -288,7 +273,7 @@ static void insert_speculative(Relation rel, TupleTableSlot *slot, CommandId com
 							   BulkInsertState state, uint32 token)
 {
 	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
-		(void) insert_rows(rel, &slot, 1, command, INSERT_SPECULATIVE);
+		insert_rows(rel, &slot, 1, command, true);
 }
 
 static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)

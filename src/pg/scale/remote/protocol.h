@@ -78,15 +78,6 @@ typedef enum StorageOp
 	STORAGE_PROBE = 14
 } StorageOp;
 
-/* The first byte of STORAGE_INSERT after its command. */
-typedef enum InsertMode
-{
-	INSERT_PLAIN = 0,
-	INSERT_SPECULATIVE = 1,
-	/* Of one row, and only if cluster_runs_0_7(). If it has a duplicate, the reply is empty. */
-	INSERT_UNLESS_DUPLICATE = 2
-} InsertMode;
-
 /*
  * Flags in that byte, only if cluster_runs_0_7(): the coordinator's lock on the table. The branch
  * takes it too, so that the changes that are queued later need not wait for it.
@@ -94,6 +85,12 @@ typedef enum InsertMode
 #define STORAGE_ROW_SHARE 0x40
 #define STORAGE_ROW_EXCLUSIVE 0x80
 #define STORAGE_OP_MASK 0x3F
+
+/*
+ * A flag in the number of a new version's possible conflicts, only if cluster_runs_0_7(). A byte after
+ * each index's name then says whether the branch has withheld the entry (../branch/unique_entry.h).
+ */
+#define CONFLICTS_WITHHELD 0x8000
 
 /* Flags in the byte before a transaction ID. */
 #define XID_IS_OWN 1

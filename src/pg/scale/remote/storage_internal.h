@@ -92,19 +92,26 @@ extern void index_scan_install(TableAmRoutine *routine);
 extern void modify_install(TableAmRoutine *routine);
 extern void planner_install(TableAmRoutine *routine);
 
+/* What a branch has done with a new row in a unique index. */
+typedef enum EntryState
+{
+	ENTRY_UNIQUE,
+	ENTRY_DOUBTFUL, /* stored, but it may have a duplicate */
+	ENTRY_WITHHELD	/* not stored, because the value was taken (../branch/unique_entry.h) */
+} EntryState;
+
 /* Redirect the callbacks of the table's indexes. This lasts while an index stays open. */
 extern void index_proxies_install(Relation rel);
 extern void index_init_equality_key(ScanKey key, Relation index, int column, Datum value,
 									bool isnull);
 /* Whether it is a valid unique B-tree that is not deferrable. */
 extern bool index_is_checked_at_once(Relation index);
-/* False if a NULL keeps these values of a unique index from having a duplicate. */
-extern bool index_can_conflict(Relation index, const bool *nulls);
-/* Raise 23505 if a row that is not stored yet has a duplicate in such an index. */
-extern void index_check_new_row(Relation rel, TupleTableSlot *row);
-/* Whether two rows have these index values. This waits for their writers. */
+/*
+ * Whether another row has these index values of a new row. This waits for their writers. It raises
+ * 40001 instead of returning false if the new row has no entry.
+ */
 extern bool index_has_duplicate(Relation rel, Relation index, const Datum *values,
-								const bool *nulls);
+								const bool *nulls, EntryState entry);
 /* Fetch a row that has these values in a B-tree, and is committed or this transaction's own. */
 extern bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *values,
 								 const bool *nulls, TupleTableSlot *row);
@@ -112,10 +119,12 @@ extern bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *value
 extern const struct IndexAmRoutine *index_original_routine(Relation index);
 pg_noreturn extern void index_raise_duplicate(Relation rel, Relation index, Datum *values,
 											  bool *nulls);
-/* Raise 23505 if a stored row with these index values has a duplicate. */
-extern void index_check_duplicate(Relation rel, Relation index, Datum *values, bool *nulls);
-/* Whether a row that was just stored may have a duplicate in this index (modify.c). */
-extern bool modify_may_conflict(Relation index, ItemPointer tid);
+
+typedef struct IndexConflict
+{
+	NameData name;
+	bool is_withheld;
+} IndexConflict;
 
 /* A new row version that may have duplicates. */
 typedef struct RowConflict
@@ -123,11 +132,14 @@ typedef struct RowConflict
 	Oid relid;
 	ItemPointerData tid;
 	int row; /* its position in the request */
+	bool is_speculative;
 	int index_count;
-	NameData indexes[FLEXIBLE_ARRAY_MEMBER];
+	IndexConflict indexes[FLEXIBLE_ARRAY_MEMBER];
 } RowConflict;
 
-extern bool modify_conflict_names(const RowConflict *conflict, Relation index);
+/* That of a row that was just stored, or NULL. */
+extern const RowConflict *modify_find_conflict(Relation rel, ItemPointer tid);
+extern EntryState modify_entry_of(const RowConflict *conflict, Relation index);
 /*
  * Insert rows that row_codec_put() has written. Returns a list of RowConflict. `tuples` is NIL, or has
  * the same rows with their placeholders (trigger_rows.h).

@@ -13,6 +13,7 @@ FetchedRow fetched_rows[2];
 
 const TableAmRoutine *row_storage_remote = NULL;
 int row_storage_physical = 0;
+bool row_storage_hides_writers = false;
 
 bool row_storage_is_remote(Relation rel)
 {

@@ -17,6 +17,9 @@ extern const TableAmRoutine *row_storage_remote;
 /* While this is above zero, maintenance works on this node's files, whatever they hold. */
 extern int row_storage_physical;
 
+/* While this is set, a unique check takes a row for settled, and so never waits for its writer. */
+extern bool row_storage_hides_writers;
+
 extern bool row_storage_is_remote(Relation rel);
 extern const TableAmRoutine *row_storage_of(Relation rel);
 
