@@ -402,6 +402,29 @@ def duplicate_stays_one_where_another_node_has_updated_the_row(c):
 
 
 @test
+def duplicate_stays_one_where_an_update_keeps_a_computed_value(c):
+	"""The function's exception block must not disturb the error that is being confirmed."""
+	prepare(c, """
+		CREATE FUNCTION is_open(state text) RETURNS boolean IMMUTABLE LANGUAGE plpgsql
+			AS $$ BEGIN RETURN state::int < 0; EXCEPTION WHEN others THEN RETURN state <> 'done'; END $$;
+		CREATE TABLE job (id int PRIMARY KEY, name text, state text);
+		CREATE UNIQUE INDEX ON job (lower(name)) WHERE is_open(state)""")
+	with c.connect(READER) as s:
+		s.execute(SKIP_LOCKS)
+		for change, error in ("state = 'running'", "23505"), ("name = 'A'", "23505"), ("name = 'b'", "40001"), ("state = 'done'", "40001"):
+			c.execute(WRITER, "DELETE FROM job; INSERT INTO job VALUES (1, 'a', 'new')")
+			c.wait_caught_up()
+			s.execute("BEGIN")
+			with lagging(c) as resume:
+				c.execute(WRITER, "UPDATE job SET " + change)
+				s.send("INSERT INTO job VALUES (2, 'a', 'new')")
+				sleeps(c, READER, s)
+				resume()
+				fails(error, s.result)
+			s.execute("ROLLBACK")
+
+
+@test
 def duplicate_is_none_where_another_node_has_deleted_the_row(c):
 	"""INSERT and COPY wait for nothing. What they are told of a duplicate is true all the same."""
 	prepare(c, "CREATE TABLE freed (id int PRIMARY KEY)")

@@ -85,22 +85,31 @@ bool read_duplicate_failed(NdGroupId *group)
 	return true;
 }
 
+static bool have_same_key(Relation rel, KeyIndex *key, TupleTableSlot *old, TupleTableSlot *new)
+{
+	uint64 old_hash;
+	uint64 new_hash;
+
+	slot_getallattrs(old);
+	slot_getallattrs(new);
+	if (!old_values_differ(rel, key->atts, old->tts_values, old->tts_isnull, new->tts_values,
+						   new->tts_isnull))
+		return true;
+	return keys_unique(rel, key, old->tts_values, old->tts_isnull, &old_hash) &&
+		   keys_unique(rel, key, new->tts_values, new->tts_isnull, &new_hash) &&
+		   old_hash == new_hash;
+}
+
 static bool latest_version_keeps_key(Relation rel, ItemPointerData version, TupleTableSlot *old)
 {
-	const KeyIndex *key = relation_find_key_index(
+	KeyIndex *key = relation_find_key_index(
 		rel, get_relname_relid(NameStr(found.index), RelationGetNamespace(rel)));
 	TupleTableSlot *new = table_slot_create(rel, NULL);
 	bool keeps = key != NULL && table_tuple_fetch_row_version(rel, &version, SnapshotAny, old) &&
 				 row_locks_find_latest(rel, &version) &&
-				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, new);
+				 table_tuple_fetch_row_version(rel, &version, SnapshotAny, new) &&
+				 have_same_key(rel, key, old, new);
 
-	if (keeps)
-	{
-		slot_getallattrs(old);
-		slot_getallattrs(new);
-		keeps = !old_values_differ(rel, key->atts, old->tts_values, old->tts_isnull,
-								   new->tts_values, new->tts_isnull);
-	}
 	ExecDropSingleTupleTableSlot(new);
 	return keeps;
 }
@@ -127,8 +136,10 @@ static bool found_row_exists(FoundRow row)
 
 void read_duplicate_confirm(NdGroupId group)
 {
+	ErrorData *duplicate = CopyErrorData();
 	bool exists;
 
+	FlushErrorState();	/* an index's function may handle errors of its own */
 	LWLockReleaseAll(); /* as abort would, so that the wait blocks no other process */
 	STOP_EVENT("duplicate-found");
 	if (replicas_group_is_remote(group))
@@ -145,4 +156,5 @@ void read_duplicate_confirm(NdGroupId group)
 				 errdetail(
 					 "This node still had a row that another node had already deleted or changed."),
 				 errhint("Retry the transaction.")));
+	ReThrowError(duplicate);
 }

@@ -225,8 +225,8 @@ extern bool read_own_suffices(const QueryDesc *query);
 extern void read_duplicate_forget(void);
 /* In PG_CATCH(), of such a statement: does the error say that a row of a distributed table has its key? Of which group? */
 extern bool read_duplicate_failed(NdGroupId *group);
-/* Then: ereports 40001 when that row is gone by now; else the error is to be thrown again. */
-extern void read_duplicate_confirm(NdGroupId group);
+/* Then: raises 40001 if that row is gone by now, and otherwise the same error again. */
+pg_noreturn extern void read_duplicate_confirm(NdGroupId group);
 
 /* ---- read_again.c ---- */
 
