@@ -521,4 +521,21 @@ def lost_nodes_are_removed_one_at_a_time(_):
         equal(keys_of(c, 5, "two"), {1})
 
 
+@long_test
+def the_same_node_keeps_its_slots_if_another_lags_in_one_lost_group(_):
+    with cluster_with_slots() as c:
+        poll("the slot", lambda: streamed_keys(c, 5) == [], SECONDS)
+        for group, leader in (1, 5), (3, 3):  # so that no leader changes while node 4 is down
+            c.lead(group, leader)
+        c.wait_caught_up()
+        c.stop(4)
+        c.execute(1, "INSERT INTO two VALUES (1)")
+        lose_nodes_2_and_3(c, 1, 5)
+        c.start(4)
+        poll("node 4 to return", lambda: metric(c, 4, "nodedb_unavailable_groups") == 2, SECONDS)
+        for group in (3, 2):
+            equal(recover_with_slots(c, group), (5, [4]))
+        poll("the change", lambda: streamed_keys(c, 5) == [1], SECONDS)
+
+
 main()

@@ -20,6 +20,7 @@
 #include "node/routes_internal.h"
 
 #define MESSAGE_FORMAT 0x80
+#define RANK_ALL_GROUPS 2 /* see rank_by_slots() */
 
 /* The numbers are on the wire. */
 typedef enum MessageKind
@@ -44,6 +45,16 @@ static bool has_usable_rows(const NodeGroup *g)
 			(local->state == REPLICA_COPYING && local->rows_complete));
 }
 
+static uint64_t count_leaderless_entries(const Node *n)
+{
+	uint64_t count = 0;
+
+	for (uint32_t i = 0; i < n->n_groups; i++)
+		if (node__placement(n->groups[i]) != NULL && !node__reaches_leader(n->groups[i]))
+			count += store_last_index(n->store, n->groups[i]->id);
+	return count;
+}
+
 /* A leader notices only after an election timeout that it has lost its majority. */
 static SurvivorState describe_survivor(const NodeGroup *g)
 {
@@ -53,7 +64,8 @@ static SurvivorState describe_survivor(const NodeGroup *g)
 						   .has_leader = node__reaches_leader(g),
 						   .leads_majority = g->leads && node__reaches_most_voters(g),
 						   .is_recovering = node__is_recovering(g),
-						   .last_index = store_last_index(n->store, g->id)};
+						   .last_index = store_last_index(n->store, g->id),
+						   .leaderless_entries = count_leaderless_entries(n)};
 	NodeRoute route;
 
 	node_route(n, g->id, &route);
@@ -82,9 +94,9 @@ static void send_message(Node *n, NdNodeId to, NdBuf *buf)
 
 static void put_state(NdBuf *buf, const SurvivorState *state)
 {
-	const uint64_t fields[] = {state->has_rows,		 state->has_leader, state->leads_majority,
-							   state->is_recovering, state->last_term,	state->last_index,
-							   state->known_commit};
+	const uint64_t fields[] = {
+		state->has_rows,  state->has_leader, state->leads_majority, state->is_recovering,
+		state->last_term, state->last_index, state->known_commit,	state->leaderless_entries};
 
 	for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++)
 		nd_buf_varint(buf, fields[i]);
@@ -99,6 +111,8 @@ static void read_state(NdReader *r, SurvivorState *state)
 	state->last_term = nd_read_varint(r);
 	state->last_index = nd_read_varint(r);
 	state->known_commit = nd_read_varint(r);
+	if (nd_reader_left(r) > 0) /* release 0.6 does not send it */
+		state->leaderless_entries = nd_read_varint(r);
 }
 
 static const SurvivorState *find_answer(const NodeRecoveries *all, NdNodeId node)
@@ -303,7 +317,7 @@ static uint64_t rank_by_slots(const Node *n, NdNodeId node)
 		if (node__placement(g) != NULL && node__reported_state(g, node) != REPLICA_READY)
 			return 1;
 	}
-	return 2 + record_index;
+	return RANK_ALL_GROUPS + record_index;
 }
 
 /* Invariant 2. Among nodes that keep all data, the node ID decides last, so all callers agree. */
@@ -318,6 +332,10 @@ static bool is_better_survivor(const Node *n, const SurvivorState *a, const Surv
 		return false;
 	rank_a = rank_by_slots(n, a->node);
 	rank_b = rank_by_slots(n, b->node);
+	/* A node that lags in another lost group would lose its slots in that recovery. */
+	if (rank_a >= RANK_ALL_GROUPS && rank_b >= RANK_ALL_GROUPS &&
+		a->leaderless_entries != b->leaderless_entries)
+		return a->leaderless_entries > b->leaderless_entries;
 	return rank_a > rank_b || (rank_a == rank_b && rank_a > 0 && a->node < b->node);
 }
 
