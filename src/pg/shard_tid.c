@@ -100,7 +100,17 @@ PG_FUNCTION_INFO_V1(nodedb_numbered_ctid);
 
 Datum nodedb_numbered_ctid(PG_FUNCTION_ARGS)
 {
-	return make_datum(shard_tid_number(PG_GETARG_OID(0), *(ItemPointer) PG_GETARG_POINTER(1)));
+	Oid relid = PG_GETARG_OID(0);
+	ItemPointerData stored = *(ItemPointer) PG_GETARG_POINTER(1);
+
+	/* Invariant 1. A row has such an offset after a failover (scale/remote/redo.h). */
+	if (stored.ip_posid > MaxHeapTuplesPerPage && OidIsValid(shard_tree_identify(relid).table))
+		ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+						errmsg("could not serialize access because a replica was lost"),
+						errdetail("A row of sharded table \"%s\" has no ctid in this transaction.",
+								  get_rel_name(shard_tree_identify(relid).table)),
+						errhint("Retry the transaction.")));
+	return make_datum(shard_tid_number(relid, stored));
 }
 
 PG_FUNCTION_INFO_V1(nodedb_stored_ctid);

@@ -171,6 +171,30 @@ def a_statement_that_waits_for_a_row_continues(c):
 
 
 @test
+def shards_never_share_a_ctid_after_a_failover(c):
+    prepare(c)
+    make(c, "CREATE TABLE dealt (id int PRIMARY KEY, n int)",
+         "SELECT nodedb.create_distributed_table('dealt', 'id', shards => 8)",
+         "INSERT INTO dealt SELECT generate_series(1, 400), 0",
+         """CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN UPDATE dealt SET n = 2 WHERE ctid = NEW.ctid; RETURN NULL; END $$""",
+         "CREATE TRIGGER mark AFTER INSERT ON dealt FOR EACH ROW EXECUTE FUNCTION mark()")
+    with Sessions(c) as s:
+        t = s.on(HERE)
+        for before in "SELECT", "SELECT count(*) FROM dealt":  # the second causes the failover
+            for statement in (
+                    "DELETE FROM dealt WHERE ctid IN (SELECT ctid FROM dealt WHERE id <= 100)",
+                    "SELECT count(DISTINCT ctid) FROM dealt",
+                    "UPDATE dealt SET n = 1 WHERE id <= 100 RETURNING ctid",
+                    "INSERT INTO dealt SELECT generate_series(1001, 1020), 0"):
+                t.run("BEGIN; UPDATE dealt SET n = 9 WHERE id > 350")
+                lose_branches(c, t)
+                t.run(before)
+                fails("40001", t.run, statement)
+                t.run("ROLLBACK")
+
+
+@test
 def a_tuple_id_never_names_another_row(c):
     prepare(c)
     with Sessions(c) as s:

@@ -339,6 +339,11 @@ static bool may_invent_tids(const TidUse *use, const TidFlow *flow, Snapshot sna
 
 static void check_numbered_tids(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
 {
+	const ListCell *cell;
+
+	foreach (cell, use->numbered)
+		if (replicas_group_is_remote(placement_group(lfirst_oid(cell))))
+			remote_number_tids(placement_group(lfirst_oid(cell)));
 	if (may_invent_tids(use, flow, snapshot))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),

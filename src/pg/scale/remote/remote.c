@@ -87,6 +87,7 @@ typedef struct Place
 	int generation; /* how many failovers it has had */
 	bool expects_changes;
 	bool shows_tids;		/* a query may have returned system columns of this replica */
+	bool numbers_tids;		/* see remote_number_tids() */
 	bool base_is_final;		/* redo.h, invariant 2 */
 	bool has_moved_changes; /* `honoured` stays that of the node on which they were made */
 	uint64 base;
@@ -669,7 +670,23 @@ static bool can_fail_over(NdGroupId group)
 	const Place *place = place_of(group);
 
 	return place->pins == place->loose_pins && place->generation < (int) REDO_GENERATION_MAX &&
-		   !place->shows_tids && current.shared == NIL && redo_is_possible(group);
+		   !place->shows_tids && !place->numbers_tids && current.shared == NIL &&
+		   redo_is_possible(group);
+}
+
+void remote_number_tids(NdGroupId group)
+{
+	Place *place = place_of(group);
+
+	if (place->generation > 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not serialize access because a replica of data group %u was lost",
+						group),
+				 errdetail("The transaction has continued on another replica, where it cannot use "
+						   "the ctids of a sharded table."),
+				 errhint("Retry the transaction.")));
+	place->numbers_tids = true;
 }
 
 bool remote_can_fail_over(NdGroupId group)
