@@ -22,6 +22,7 @@
 #include "scale/tenant/guarded_casts.h"
 #include "scale/tenant/tenant.h"
 #include "ddl/hidden_keys.h"
+#include "ddl/invalidations.h"
 #include "shards/as_table.h"
 #include "shards/partitioned.h"
 #include "shards/upgrade.h"
@@ -251,6 +252,7 @@ static ObjectAccessHook *const inner_object_access_rows[] = {
 	sequence_object_access,			 /* notes changed and dropped sequences */
 	ddl_touched_object_access,		 /* records and locks the objects that a command touches */
 	index_outdated_object_access,	 /* marks the indexes of a changed function */
+	invalidations_object_access,	 /* invalidates caches that PostgreSQL leaves outdated */
 	hidden_keys_object_access,		 /* renames the parts of a foreign key to a sharded table */
 	role_local_object_access,		 /* marks roles that are created on this node only */
 	named_objects_object_access,	 /* keeps values that name an object valid */

@@ -331,6 +331,24 @@ def a_cycle_through_the_queue_of_a_value_has_no_victim(c):
 
 
 @test
+def old_and_new_sessions_agree_on_the_keys_of_a_renamed_index(c):
+    for n, rename in enumerate(("ALTER INDEX {0}_u RENAME TO {0}_v",
+                                "ALTER TABLE {0}_u RENAME TO {0}_v",
+                                "ALTER TABLE {0} ADD CONSTRAINT {0}_v UNIQUE USING INDEX {0}_u")):
+        table = f"renamed{n}"
+        c.execute(1, f"CREATE TABLE {table} (id int PRIMARY KEY, u int);"
+                     f" CREATE UNIQUE INDEX {table}_u ON {table} (u)")
+        with Sessions(c) as s:
+            old = s.on(1, f"INSERT INTO {table} VALUES (1, 1)")
+            c.execute(3, rename.format(table))
+            old.run(f"BEGIN; INSERT INTO {table} VALUES (2, 7)")
+            new = s.on(2, "BEGIN")
+            new.wait_for(old, f"INSERT INTO {table} VALUES (3, 7)")
+            old.run("COMMIT")
+            equal(new.outcome(), "23505", rename)
+
+
+@test
 def on_conflict_holds_no_later_value_while_it_waits(c):
     check_order_of_searched_values(c, "searched", (3, 1, 2))
 

@@ -1773,4 +1773,27 @@ def dropping_a_table_needs_no_memory_for_each_pair_of_columns(c):
     assert growth_kb < 60000, growth_kb
 
 
+@test
+def the_shards_of_a_default_partition_follow_the_other_partitions(c):
+    c.execute(1, """
+        CREATE TABLE spill (k int, day int, PRIMARY KEY (k, day)) PARTITION BY RANGE (day);
+        CREATE TABLE spill_rest PARTITION OF spill DEFAULT;
+        CREATE TABLE spill_0 PARTITION OF spill FOR VALUES FROM (0) TO (10)""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('spill', 'k', shards => 4)")
+    bounds = "FOR VALUES FROM (100) TO (110)"
+    with c.connect(1) as near, c.connect(2) as far:
+        for change, count in ((f"CREATE TABLE spill_1 PARTITION OF spill {bounds}", "0"),
+                              ("ALTER TABLE spill DETACH PARTITION spill_1", "8"),
+                              (f"ALTER TABLE spill ATTACH PARTITION spill_1 {bounds}", "0"),
+                              ("DROP TABLE spill_1", "8")):
+            near.execute("DELETE FROM spill; INSERT INTO spill SELECT generate_series(1, 8), 50")
+            for session in near, far:
+                session.execute("UPDATE spill SET day = day + 1")  # caches the constraints
+            c.execute(1, change)
+            table = "spill" if count == "0" else "spill_rest"
+            near.execute(f"UPDATE {table} SET day = 105 WHERE k <= 4")
+            far.execute(f"UPDATE {table} SET day = 105 WHERE k > 4")
+            equal(c.value(1, "SELECT count(*) FROM spill_rest"), count, change)
+
+
 main()
