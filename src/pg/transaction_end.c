@@ -61,6 +61,7 @@ static void at_xact(XactEvent event, void *arg)
 	origins_at_xact(event);			   /* records the progress of the session's origin */
 	direct_heap_at_xact(event);		   /* captures changes that bypassed the access method */
 	claims_at_xact(event);			   /* has the new values of global keys certified */
+	conflicts_at_xact(event);		   /* refuses a remote duplicate that was never reported */
 	value_tokens_check_at_xact(event); /* refuses stand-in OIDs that have become ambiguous */
 
 	/* A process is at most one kind of applier. Each moves the turnstile after its commit. */
@@ -114,6 +115,7 @@ static void at_subxact(SubXactEvent event, SubTransactionId mine, SubTransaction
 	value_names_at_subxact(event, mine);		/* names of objects in written values */
 	direct_heap_at_subxact(event);				/* counts of captured rows */
 	claims_at_subxact(event, mine);				/* new values of global keys */
+	conflicts_at_subxact(event, mine);			/* possible duplicates in remote tables */
 	largeobject_at_subxact(event);				/* counts of captured large object rows */
 	role_relay_at_subxact(event, mine, parent); /* commands on roles */
 	gather_at_subxact(event, mine);				/* gathered tables */

@@ -25,6 +25,7 @@ extern void database_cleanup_at_xact(XactEvent event);
 extern void direct_heap_at_xact(XactEvent event);
 extern void drain_exit_at_xact(XactEvent event);
 extern void confined_at_xact(XactEvent event);
+extern void conflicts_at_xact(XactEvent event);
 extern void cron_at_xact(XactEvent event);
 extern void gather_at_xact(XactEvent event);
 extern void index_concurrent_at_xact(XactEvent event);
@@ -64,6 +65,7 @@ extern void walsender_at_xact(XactEvent event);
 
 extern void advisory_at_subxact(SubXactEvent event);
 extern void branches_at_subxact(SubXactEvent event, SubTransactionId mine);
+extern void conflicts_at_subxact(SubXactEvent event, SubTransactionId mine);
 extern void direct_heap_at_subxact(SubXactEvent event);
 extern void gather_at_subxact(SubXactEvent event, SubTransactionId mine);
 extern void largeobject_at_subxact(SubXactEvent event);

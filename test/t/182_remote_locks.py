@@ -130,6 +130,24 @@ def a_refused_duplicate_blocks_no_writer_of_its_row(c):
 
 
 @test
+def a_change_between_the_rows_of_a_copy_does_not_hide_a_duplicate(c):
+    make_counters(c, "copied")
+    make_counters(c, "noted", rows=0)
+    c.execute(1, """
+        CREATE FUNCTION note(id int) RETURNS boolean LANGUAGE sql
+            AS 'INSERT INTO noted VALUES (id, 0) RETURNING true';
+        CREATE FUNCTION ignore() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+        CREATE TRIGGER note AFTER INSERT ON copied FOR EACH ROW WHEN (note(NEW.id))
+            EXECUTE FUNCTION ignore()""")
+    copy = "COPY copied FROM PROGRAM 'echo 101,0; echo %d,0' (FORMAT csv)"
+    with Sessions(c) as s:
+        session = s.on(REMOTE, "BEGIN; SAVEPOINT before")
+        fails("23505", session.run, copy % 1)
+        session.run("ROLLBACK TO before; " + copy % 102 + "; COMMIT")
+    equal(c.value(1, "SELECT array_agg(id ORDER BY id) FROM noted"), "{101,102}")
+
+
+@test
 def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
     make_counters(c, "searched")
     fails("23505", c.execute, REMOTE, """

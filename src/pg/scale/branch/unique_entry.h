@@ -7,7 +7,7 @@
  *
  * Invariants:
  * 1. An entry is stored only if the B-tree's own check has found no other row with the value.
- * 2. A row whose entry is withheld never commits (remote/index_scan.c).
+ * 2. A row whose entry is withheld never commits (../remote/conflicts.h).
  */
 #ifndef NODEDB_BRANCH_UNIQUE_ENTRY_H
 #define NODEDB_BRANCH_UNIQUE_ENTRY_H

@@ -287,7 +287,7 @@ void index_raise_duplicate(Relation rel, Relation index, Datum *values, bool *nu
 static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer tid, Relation rel,
 						 IndexUniqueCheck check, bool unchanged, struct IndexInfo *info)
 {
-	const RowConflict *conflict;
+	bool is_speculative = false;
 	EntryState entry;
 
 	if (!row_storage_is_remote(rel))
@@ -295,15 +295,12 @@ static bool proxy_insert(Relation index, Datum *values, bool *nulls, ItemPointer
 													   unchanged, info);
 	if (check == UNIQUE_CHECK_NO || remote_is_empty())
 		return true;
-	conflict = modify_find_conflict(rel, tid);
-	if (check == UNIQUE_CHECK_EXISTING)
-		entry = ENTRY_DOUBTFUL;
-	else
-		entry = conflict != NULL ? modify_entry_of(conflict, index) : ENTRY_UNIQUE;
+	entry = check == UNIQUE_CHECK_EXISTING ? ENTRY_DOUBTFUL
+										   : conflicts_take(index, tid, &is_speculative);
 	if (entry == ENTRY_UNIQUE)
 		return true;
 	/* The executor removes a speculative row. Any other caller might keep it without its entry. */
-	if (check == UNIQUE_CHECK_PARTIAL && (entry == ENTRY_DOUBTFUL || conflict->is_speculative))
+	if (check == UNIQUE_CHECK_PARTIAL && (entry == ENTRY_DOUBTFUL || is_speculative))
 		return false;
 	if (index_has_duplicate(rel, index, values, nulls, entry))
 		index_raise_duplicate(rel, index, values, nulls);

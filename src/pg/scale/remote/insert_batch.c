@@ -115,7 +115,7 @@ static void check_conflict(const Batch *batch, Relation rel, const RowConflict *
 	foreach (cell, RelationGetIndexList(rel))
 	{
 		Relation index = index_open(lfirst_oid(cell), RowExclusiveLock);
-		EntryState entry = modify_entry_of(conflict, index);
+		EntryState entry = conflicts_entry_of(conflict, index);
 		Datum values[INDEX_MAX_KEYS];
 		bool nulls[INDEX_MAX_KEYS];
 

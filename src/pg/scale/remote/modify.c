@@ -2,9 +2,10 @@
  * modify.c: inserts, updates, deletes and locks the rows of a remote table.
  *
  * The branch calls heap with the same arguments, and heap's result comes back as it is. Each reply
- * about a new version lists the unique indexes in which it may have a duplicate (index_scan.c).
+ * about a new version lists the unique indexes in which it may have a duplicate (conflicts.h).
  * A change whose result is known in advance is queued instead (write_queue.h).
  */
+#include "conflicts.h"
 #include "insert_batch.h"
 #include "kept_values.h"
 #include "parents.h"
@@ -33,34 +34,6 @@
 #include "utils/snapmgr.h"
 
 /*
- * Those of the last change. An index expression cannot change rows between that change and its index
- * insertions. In TopMemoryContext.
- */
-static List *conflicts;
-
-EntryState modify_entry_of(const RowConflict *conflict, Relation index)
-{
-	for (int i = 0; i < conflict->index_count; i++)
-		if (strcmp(NameStr(conflict->indexes[i].name), RelationGetRelationName(index)) == 0)
-			return conflict->indexes[i].is_withheld ? ENTRY_WITHHELD : ENTRY_DOUBTFUL;
-	return ENTRY_UNIQUE;
-}
-
-const RowConflict *modify_find_conflict(Relation rel, ItemPointer tid)
-{
-	ListCell *cell;
-
-	foreach (cell, conflicts)
-	{
-		RowConflict *conflict = lfirst(cell);
-
-		if (conflict->relid == RelationGetRelid(rel) && ItemPointerEquals(&conflict->tid, tid))
-			return conflict;
-	}
-	return NULL;
-}
-
-/*
  * Heap stores TOAST values under the current command ID, which a trigger or a function may have
  * advanced. Unless it counts as used, the next statement gets the same ID and cannot delete them.
  */
@@ -86,8 +59,6 @@ static void put_new_rows(Request *request, TupleTableSlot **slots, StringInfo *v
 {
 	RowCodec codec;
 
-	list_free_deep(conflicts);
-	conflicts = NIL;
 	begin_new_rows(request, count);
 	codec = row_codec_begin(request->rel);
 	for (int i = 0; i < count; i++)
@@ -98,36 +69,11 @@ static void put_new_rows(Request *request, TupleTableSlot **slots, StringInfo *v
 	row_codec_end(&codec);
 }
 
-/* Read the indexes that follow a new version, and append it to the list if there are any. */
-static void get_conflict(StringInfo reply, HeapTuple version, int row, List **list,
-						 MemoryContext context)
+/* The version is kept for AFTER triggers. Returns whether it may have a duplicate. */
+static bool get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot, CommandId command,
+							bool speculative)
 {
-	int header = (int) pq_getmsgint(reply, 2);
-	int count = header & ~CONFLICTS_WITHHELD;
-	MemoryContext caller;
-	RowConflict *conflict;
-
-	if (count == 0)
-		return;
-	caller = MemoryContextSwitchTo(context);
-	conflict = palloc0(offsetof(RowConflict, indexes) + count * sizeof(IndexConflict));
-	*list = lappend(*list, conflict);
-	MemoryContextSwitchTo(caller);
-	conflict->relid = version->t_tableOid;
-	conflict->tid = version->t_self;
-	conflict->row = row;
-	conflict->index_count = count;
-	for (int i = 0; i < count; i++)
-	{
-		namestrcpy(&conflict->indexes[i].name, pq_getmsgrawstring(reply));
-		conflict->indexes[i].is_withheld = (header & CONFLICTS_WITHHELD) && pq_getmsgbyte(reply);
-	}
-}
-
-/* The version is kept for AFTER triggers. */
-static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot, int row,
-							CommandId command)
-{
+	bool has_conflict;
 	HeapTuple tuple;
 	bool is_copy;
 
@@ -135,9 +81,10 @@ static void get_new_version(StringInfo reply, Relation rel, TupleTableSlot *slot
 	reply_get_version(reply, rel, tuple);
 	slot->tts_tid = tuple->t_self;
 	slot->tts_tableOid = tuple->t_tableOid;
-	get_conflict(reply, tuple, row, &conflicts, TopMemoryContext);
+	has_conflict = conflicts_expect_check(reply, tuple, speculative);
 	if (rel->trigdesc != NULL)
 		row_cache_note_written(tuple, command);
+	return has_conflict;
 }
 
 static TM_Result get_result(StringInfo reply, TM_FailureData *failure)
@@ -163,7 +110,8 @@ static List *put_parent_probes(Request *request, TupleTableSlot *slot)
 	return probes;
 }
 
-static void insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
+/* Returns whether a row may have a duplicate. */
+static bool insert_rows(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						bool speculative)
 {
 	StringInfo *values;
@@ -171,6 +119,7 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	Request request;
 	StringInfo reply;
 	List *probes;
+	bool has_conflict = false;
 	int rows_end;
 
 	if (remote_is_empty())
@@ -181,7 +130,7 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 			slots[i]->tts_tableOid = RelationGetRelid(rel);
 		}
 		index_proxies_install(rel);
-		return;
+		return false;
 	}
 	values = palloc(count * sizeof(StringInfo));
 	for (int i = 0; i < count; i++)
@@ -200,16 +149,15 @@ static void insert_rows(Relation rel, TupleTableSlot **slots, int count, Command
 	reply = request_send(&request, true);
 	for (int i = 0; i < count; i++)
 	{
-		get_new_version(reply, rel, slots[i], i, command);
+		has_conflict |= get_new_version(reply, rel, slots[i], command, speculative);
 		tids[i] = slots[i]->tts_tid;
 	}
-	if (speculative && conflicts != NIL)
-		((RowConflict *) linitial(conflicts))->is_speculative = true;
 	probe_get(&request, probes, reply);
 	request.bytes.len = rows_end;
 	redo_record(&request, TM_Ok, NULL, tids, count);
 	request_end(&request);
 	index_proxies_install(rel);
+	return has_conflict;
 }
 
 List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoData *rows, int count,
@@ -234,7 +182,7 @@ List *modify_insert_encoded(Relation rel, CommandId command, const StringInfoDat
 		ItemPointerData placeholder = version->t_self;
 
 		reply_get_version(reply, rel, version);
-		get_conflict(reply, version, i, &found, request.caller);
+		conflicts_read(reply, version, i, &found, request.caller);
 		tids[i] = version->t_self;
 		if (tuples == NIL)
 			continue;
@@ -250,15 +198,16 @@ static void insert(Relation rel, TupleTableSlot *slot, CommandId command, int op
 				   BulkInsertState state)
 {
 	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
-		insert_rows(rel, &slot, 1, command, false);
+		(void) insert_rows(rel, &slot, 1, command, false);
 }
 
 static void insert_many(Relation rel, TupleTableSlot **slots, int count, CommandId command,
 						int options, BulkInsertState state)
 {
-	insert_rows(rel, slots, count, command, false);
+	bool has_conflict = insert_rows(rel, slots, count, command, false);
+
 	/* The executor must find a row that may have a duplicate by its tuple ID. */
-	if (conflicts != NIL || !trigger_rows_are_needed(rel) || insert_batch_needs_tuple_ids(rel))
+	if (has_conflict || !trigger_rows_are_needed(rel) || insert_batch_needs_tuple_ids(rel))
 		return;
 	for (int i = 0; i < count; i++)
 	{
@@ -273,7 +222,7 @@ static void insert_speculative(Relation rel, TupleTableSlot *slot, CommandId com
 							   BulkInsertState state, uint32 token)
 {
 	if (remote_is_empty() || !insert_batch_add(rel, slot, command))
-		insert_rows(rel, &slot, 1, command, true);
+		(void) insert_rows(rel, &slot, 1, command, true);
 }
 
 static void complete_speculative(Relation rel, TupleTableSlot *slot, uint32 token, bool succeeded)
@@ -314,8 +263,6 @@ static void put_updated_row(Request *request, ItemPointer tid, TupleTableSlot *s
 		put_new_rows(request, &slot, &values, 1);
 		return;
 	}
-	list_free_deep(conflicts);
-	conflicts = NIL;
 	begin_new_rows(request, 1);
 	sent_values_put(&request->bytes, values);
 	kept_values_put_row(&request->bytes, request->rel, slot, fetch_find_recent(request->rel, tid));
@@ -385,7 +332,7 @@ static TM_Result update(Relation rel, ItemPointer tid, TupleTableSlot *slot, Com
 	if (result == TM_Ok)
 	{
 		fetch_note_replaced(rel, tid, command);
-		get_new_version(reply, rel, slot, 0, command);
+		(void) get_new_version(reply, rel, slot, command, false);
 	}
 	redo_record(&request, result, &old_tid, &slot->tts_tid, 1);
 	request_end(&request);

@@ -4,6 +4,7 @@
 #ifndef NODEDB_REMOTE_STORAGE_INTERNAL_H
 #define NODEDB_REMOTE_STORAGE_INTERNAL_H
 
+#include "conflicts.h"
 #include "places.h"
 #include "planner.h"
 #include "protocol.h"
@@ -92,14 +93,6 @@ extern void index_scan_install(TableAmRoutine *routine);
 extern void modify_install(TableAmRoutine *routine);
 extern void planner_install(TableAmRoutine *routine);
 
-/* What a branch has done with a new row in a unique index. */
-typedef enum EntryState
-{
-	ENTRY_UNIQUE,
-	ENTRY_DOUBTFUL, /* stored, but it may have a duplicate */
-	ENTRY_WITHHELD	/* not stored, because the value was taken (../branch/unique_entry.h) */
-} EntryState;
-
 /* Redirect the callbacks of the table's indexes. This lasts while an index stays open. */
 extern void index_proxies_install(Relation rel);
 extern void index_init_equality_key(ScanKey key, Relation index, int column, Datum value,
@@ -119,27 +112,6 @@ extern bool index_fetch_by_value(Relation rel, Oid index_oid, const Datum *value
 extern const struct IndexAmRoutine *index_original_routine(Relation index);
 pg_noreturn extern void index_raise_duplicate(Relation rel, Relation index, Datum *values,
 											  bool *nulls);
-
-typedef struct IndexConflict
-{
-	NameData name;
-	bool is_withheld;
-} IndexConflict;
-
-/* A new row version that may have duplicates. */
-typedef struct RowConflict
-{
-	Oid relid;
-	ItemPointerData tid;
-	int row; /* its position in the request */
-	bool is_speculative;
-	int index_count;
-	IndexConflict indexes[FLEXIBLE_ARRAY_MEMBER];
-} RowConflict;
-
-/* That of a row that was just stored, or NULL. */
-extern const RowConflict *modify_find_conflict(Relation rel, ItemPointer tid);
-extern EntryState modify_entry_of(const RowConflict *conflict, Relation index);
 /*
  * Insert rows that row_codec_put() has written. Returns a list of RowConflict. `tuples` is NIL, or has
  * the same rows with their placeholders (trigger_rows.h).
