@@ -195,6 +195,17 @@ def shards_never_share_a_ctid_after_a_failover(c):
 
 
 @test
+def the_own_ctid_of_a_placed_table_asks_for_a_retry_after_a_failover(c):
+    prepare(c)
+    with Sessions(c) as s:
+        t = s.on(HERE, "BEGIN; UPDATE item SET n = 9 WHERE id = 1")
+        lose_branches(c, t)
+        fails("40001", t.run, """DO $$ DECLARE found tid; BEGIN
+            UPDATE item SET n = 3 WHERE id = 5 RETURNING ctid INTO found;
+            DELETE FROM item WHERE ctid = found; END $$""")
+
+
+@test
 def a_tuple_id_never_names_another_row(c):
     prepare(c)
     with Sessions(c) as s:

@@ -99,7 +99,11 @@ static void add_table(TidUse *use, Oid relid)
 		return;
 	use->tables = list_append_unique_oid(use->tables, relid);
 	use->roots = list_append_unique_oid(use->roots, shard_tree_root(relid));
-	use->has_remote_table |= replicas_group_is_remote(placement_group(relid));
+	if (replicas_group_is_remote(placement_group(relid)))
+	{
+		use->has_remote_table = true;
+		remote_require_stored_tids(placement_group(relid));
+	}
 	if (OidIsValid(shard.table) && shard_tid_is_enabled())
 	{
 		use->numbered = list_append_unique_oid(use->numbered, relid);
@@ -339,11 +343,6 @@ static bool may_invent_tids(const TidUse *use, const TidFlow *flow, Snapshot sna
 
 static void check_numbered_tids(const TidUse *use, const TidFlow *flow, Snapshot snapshot)
 {
-	const ListCell *cell;
-
-	foreach (cell, use->numbered)
-		if (replicas_group_is_remote(placement_group(lfirst_oid(cell))))
-			remote_number_tids(placement_group(lfirst_oid(cell)));
 	if (may_invent_tids(use, flow, snapshot))
 		ereport(ERROR,
 				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),

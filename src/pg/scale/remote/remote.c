@@ -87,7 +87,7 @@ typedef struct Place
 	int generation; /* how many failovers it has had */
 	bool expects_changes;
 	bool shows_tids;		/* a query may have returned system columns of this replica */
-	bool numbers_tids;		/* see remote_number_tids() */
+	bool needs_stored_tids; /* see remote_require_stored_tids() */
 	bool base_is_final;		/* redo.h, invariant 2 */
 	bool has_moved_changes; /* `honoured` stays that of the node on which they were made */
 	uint64 base;
@@ -670,11 +670,11 @@ static bool can_fail_over(NdGroupId group)
 	const Place *place = place_of(group);
 
 	return place->pins == place->loose_pins && place->generation < (int) REDO_GENERATION_MAX &&
-		   !place->shows_tids && !place->numbers_tids && current.shared == NIL &&
+		   !place->shows_tids && !place->needs_stored_tids && current.shared == NIL &&
 		   redo_is_possible(group);
 }
 
-void remote_number_tids(NdGroupId group)
+void remote_require_stored_tids(NdGroupId group)
 {
 	Place *place = place_of(group);
 
@@ -684,9 +684,9 @@ void remote_number_tids(NdGroupId group)
 				 errmsg("could not serialize access because a replica of data group %u was lost",
 						group),
 				 errdetail("The transaction has continued on another replica, where it cannot use "
-						   "the ctids of a sharded table."),
+						   "ctids."),
 				 errhint("Retry the transaction.")));
-	place->numbers_tids = true;
+	place->needs_stored_tids = true;
 }
 
 bool remote_can_fail_over(NdGroupId group)

@@ -34,10 +34,11 @@ extern NdNodeId remote_live_place(NdGroupId group);
 /* A query names ctid or xmin, or a similar column. Invariant 3 applies to all later replies. */
 extern void remote_show_tids(void);
 /*
- * A query numbers the ctids of a shard in the group (shard_tid.h), which leaves no room for a
- * failover's generation. This raises 40001 if there has been a failover, and prevents a later one.
+ * A query names the ctids of a table in the group. After a failover their offsets hold a generation
+ * (redo.h), which would pass for a page bound and leave no room for a shard's number (shard_tid.h).
+ * So this raises 40001 if there has been a failover, and prevents a later one.
  */
-extern void remote_number_tids(NdGroupId group);
+extern void remote_require_stored_tids(NdGroupId group);
 /*
  * No query of the transaction will read under its views again. The branches that hold nothing else
  * for it end unless they are used again soon, and their groups then get new ones.
