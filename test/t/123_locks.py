@@ -349,6 +349,20 @@ def old_and_new_sessions_agree_on_the_keys_of_a_renamed_index(c):
 
 
 @test
+def old_and_new_sessions_agree_on_a_hash_function_that_an_extension_adds(c):
+    c.execute(1, "CREATE EXTENSION citext VERSION '1.5'")
+    c.execute(1, "CREATE TABLE mailbox (id int PRIMARY KEY, address citext UNIQUE)")
+    with Sessions(c) as s:
+        old = s.on(1, "INSERT INTO mailbox VALUES (1, 'first')")
+        c.execute(3, "ALTER EXTENSION citext UPDATE")
+        old.run("BEGIN; INSERT INTO mailbox VALUES (2, 'a@b')")
+        new = s.on(2, "BEGIN")
+        new.wait_for(old, "INSERT INTO mailbox VALUES (3, 'A@B')")
+        old.run("COMMIT")
+        equal(new.outcome(), "23505")
+
+
+@test
 def on_conflict_holds_no_later_value_while_it_waits(c):
     check_order_of_searched_values(c, "searched", (3, 1, 2))
 

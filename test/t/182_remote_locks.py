@@ -149,11 +149,11 @@ def a_change_between_the_rows_of_a_copy_does_not_hide_a_duplicate(c):
 
 @test
 def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
-    make_counters(c, "searched")
+    make_counters(c, "rekeyed")
     fails("23505", c.execute, REMOTE, """
-        WITH first AS (INSERT INTO searched VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET id = 9
+        WITH first AS (INSERT INTO rekeyed VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET id = 9
                        RETURNING 2 AS id)
-        INSERT INTO searched VALUES ((SELECT id FROM first), 0)""")
+        INSERT INTO rekeyed VALUES ((SELECT id FROM first), 0)""")
 
 
 @long_test

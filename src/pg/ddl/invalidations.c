@@ -7,11 +7,15 @@
  *    names would neither wait for nor conflict with each other.
  * 2. A change of a table's partitions invalidates all descendants of its default partition, such as
  *    its shards. With an outdated partition constraint, an UPDATE would leave a row in the wrong one.
+ * 3. A change of an operator family invalidates all tables, because it can change which hash function
+ *    computes their keys. An update of citext does that.
  */
 #include "invalidations.h"
 
 #include "catalog/index.h"
 #include "catalog/partition.h"
+#include "catalog/pg_amop.h"
+#include "catalog/pg_amproc.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
 #include "utils/inval.h"
@@ -45,6 +49,8 @@ void invalidations_object_access(ObjectAccessType access, Oid catalog, Oid objec
 {
 	if (access == OAT_POST_ALTER && catalog == InheritsRelationId)
 		invalidate_default_partition(((ObjectAccessPostAlter *) arg)->auxiliary_id);
+	if (catalog == AccessMethodOperatorRelationId || catalog == AccessMethodProcedureRelationId)
+		CacheInvalidateRelcacheAll();
 	if (catalog != RelationRelationId || subid != 0)
 		return;
 	if (access == OAT_POST_ALTER)
