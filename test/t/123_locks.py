@@ -363,6 +363,21 @@ def old_and_new_sessions_agree_on_a_hash_function_that_an_extension_adds(c):
 
 
 @test
+def no_writer_is_open_while_its_type_gets_another_hash_function(c):
+    c.execute(1, "CREATE EXTENSION hstore VERSION '1.5'")
+    c.execute(1, """
+        CREATE TABLE tagged (id int PRIMARY KEY, tags hstore UNIQUE);
+        CREATE FUNCTION hash_tags(hstore, bigint) RETURNS bigint IMMUTABLE LANGUAGE sql
+            AS 'SELECT hashtextextended($1::text, $2)'""")
+    with Sessions(c) as s:
+        writer, admin = s.on(1, "BEGIN; INSERT INTO tagged VALUES (1, 'a=>b')"), s.on(2)
+        admin.wait_for(writer, "ALTER OPERATOR FAMILY hash_hstore_ops USING hash"
+                               " ADD FUNCTION 2 hash_tags(hstore, bigint)")
+        writer.run("COMMIT")
+        equal(admin.outcome(), "ok")
+
+
+@test
 def on_conflict_holds_no_later_value_while_it_waits(c):
     check_order_of_searched_values(c, "searched", (3, 1, 2))
 
