@@ -63,8 +63,8 @@ typedef struct SurvivorState
 	uint64_t last_term;
 	uint64_t last_index;
 	uint64_t known_commit;
-	uint64_t
-		leaderless_entries; /* the sum of its last indexes in all placed groups without a leader */
+	/* The sum of its last indexes in all placed groups without a leader. */
+	uint64_t leaderless_entries;
 } SurvivorState;
 
 typedef struct NodeRecoveries

@@ -2,7 +2,8 @@
  * changes.c: stores a coordinator's changes and row locks in this node's heap.
  *
  * The branch maintains this node's indexes, which may differ from the coordinator's while one is
- * being built. It never raises a constraint violation, but reports where there may be one.
+ * being built. It never raises a constraint violation, but reports where there may be one, and
+ * withholds the entry of a certain duplicate (unique_entry.h).
  */
 #include "failover.h"
 #include "probes.h"
