@@ -643,4 +643,17 @@ def the_checker_sees_write_skew(c):
 	poll("a cycle at REPEATABLE READ", lambda: run_history(c, "REPEATABLE READ", 60), 600)
 
 
+@test
+def a_read_by_regclass_conflicts_after_its_table_is_renamed(c):
+	"""The key of the read contains the name that the table had then."""
+	make(c, "CREATE TABLE named (id int PRIMARY KEY)", "CREATE TABLE about (id int PRIMARY KEY, subject regclass)", "CREATE INDEX ON about (subject)")
+	with c.connect(1) as reader:
+		reader.execute("SET enable_seqscan = off")
+		reader.execute(BEGIN + "SERIALIZABLE")
+		equal(reader.value("SELECT count(*) FROM about WHERE subject = 'named'::regclass"), "0")
+		c.execute(2, "ALTER TABLE named RENAME TO renamed")
+		c.execute(2, BEGIN + "SERIALIZABLE; SELECT FROM pair WHERE a = 900 AND b = 901; INSERT INTO about VALUES (1, 'renamed'); COMMIT")
+		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
+
+
 main()

@@ -148,6 +148,16 @@ def a_change_between_the_rows_of_a_copy_does_not_hide_a_duplicate(c):
 
 
 @test
+def a_queued_change_that_names_a_renamed_table_asks_for_a_retry(c):
+    make_counters(c, "described")
+    c.execute(1, "CREATE TABLE subject (); ALTER TABLE described ADD about regclass")
+    with Sessions(c) as s:
+        writer = s.on(REMOTE, "BEGIN; UPDATE described SET about = 'subject' WHERE id = 1")
+        c.execute(1, "ALTER TABLE subject RENAME TO topic")
+        fails("40001", writer.run, "UPDATE described SET n = 1; COMMIT")
+
+
+@test
 def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
     make_counters(c, "rekeyed")
     fails("23505", c.execute, REMOTE, """

@@ -250,7 +250,7 @@ pg_noreturn static void raise_changed(const Use *use)
 			 errhint("Write the value in a ddl_command_end trigger, or store it as text.")));
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 					errmsg("could not serialize access due to a concurrent schema change"),
-					errdetail("This transaction wrote a value that refers to %s \"%s\", which "
+					errdetail("This transaction used a value that refers to %s \"%s\", which "
 							  "another transaction then changed or dropped.",
 							  noun, NameStr(use->name)),
 					errhint("Retry the transaction.")));

@@ -229,7 +229,9 @@ static void put_name(ValueEncoder *encoder, const NameCatalog *catalog, Oid obje
 	Oid schema;
 	const char *name = value_objects_name(catalog, row, &schema);
 
-	if (value_use_is_in_log(encoder->use))
+	/* The key of a read must be the one that later writers of the value have. */
+	if (value_use_is_in_log(encoder->use) ||
+		(encoder->use == VALUE_FOR_KEY && IsolationIsSerializable() && MyBackendType == B_BACKEND))
 		value_names_use_object(catalog, object, row, encoder->use == VALUE_FOR_ROW);
 	if (catalog->schema_column != 0)
 		value_objects_put(encoder, REGNAMESPACEOID, schema);

@@ -26,6 +26,7 @@
 #include "view.h"
 #include "write_queue.h"
 
+#include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "state/member/health.h"
 #include "state/member/membership.h"
@@ -324,6 +325,9 @@ static void raise_received_error(StringInfo reply)
 {
 	ErrorData *error = protocol_get_error(reply);
 
+	/* A queued change can name an object that has been renamed since. */
+	if (error->sqlerrcode == ERRCODE_UNDEFINED_OBJECT)
+		value_names_check();
 	if (reply->cursor < reply->len)
 		copy_lines_select((int) pq_getmsgint(reply, 4));
 	ThrowErrorData(error);
