@@ -364,17 +364,40 @@ def old_and_new_sessions_agree_on_a_hash_function_that_an_extension_adds(c):
 
 @test
 def no_writer_is_open_while_its_type_gets_another_hash_function(c):
-    c.execute(1, "CREATE EXTENSION hstore VERSION '1.5'")
     c.execute(1, """
-        CREATE TABLE tagged (id int PRIMARY KEY, tags hstore UNIQUE);
-        CREATE FUNCTION hash_tags(hstore, bigint) RETURNS bigint IMMUTABLE LANGUAGE sql
-            AS 'SELECT hashtextextended($1::text, $2)'""")
+        CREATE TABLE price (id int PRIMARY KEY, amounts money[] UNIQUE);
+        CREATE TABLE fee (id int PRIMARY KEY, cents int);
+        CREATE FUNCTION as_money(bigint) RETURNS money IMMUTABLE LANGUAGE internal AS 'int8up';
+        CREATE UNIQUE INDEX ON fee (as_money(cents));
+        CREATE FUNCTION hash_money(money) RETURNS int IMMUTABLE LANGUAGE internal AS 'hashint8';
+        CREATE FUNCTION hash_money(money, bigint) RETURNS bigint IMMUTABLE LANGUAGE internal
+            AS 'hashint8extended';
+        CREATE OPERATOR FAMILY loose USING hash""")
+    family = "ALTER OPERATOR FAMILY loose USING hash"
+    inserts = "INSERT INTO price VALUES (1, '{7}')", "INSERT INTO fee VALUES (1, 7)"
+    for n, change in enumerate((
+            f"{family} ADD OPERATOR 1 = (money, money), FUNCTION 1 hash_money(money)",
+            f"{family} ADD FUNCTION 2 hash_money(money, bigint)",
+            "DROP FUNCTION hash_money(money, bigint) CASCADE",
+            "DROP OPERATOR FAMILY loose USING hash",
+            "CREATE OPERATOR CLASS whole DEFAULT FOR TYPE money USING hash"
+            " AS OPERATOR 1 =, FUNCTION 1 hash_money(money)",
+            "DROP OPERATOR FAMILY whole USING hash")):
+        with Sessions(c) as s:
+            writer, admin = s.on(1, "BEGIN; " + inserts[n % 2]), s.on(2)
+            admin.wait_for(writer, change)
+            writer.run("ROLLBACK")
+            equal(admin.outcome(), "ok", change)
+
+
+@test
+def operator_classes_that_change_no_key_wait_for_no_writer(c):
+    make_counters(c, "unaffected")
     with Sessions(c) as s:
-        writer, admin = s.on(1, "BEGIN; INSERT INTO tagged VALUES (1, 'a=>b')"), s.on(2)
-        admin.wait_for(writer, "ALTER OPERATOR FAMILY hash_hstore_ops USING hash"
-                               " ADD FUNCTION 2 hash_tags(hstore, bigint)")
-        writer.run("COMMIT")
-        equal(admin.outcome(), "ok")
+        s.on(1, "BEGIN; UPDATE unaffected SET n = 1")
+        s.on(2, """SET lock_timeout = '10s'; CREATE EXTENSION btree_gin; CREATE EXTENSION isn;
+                   CREATE OPERATOR CLASS other_ints FOR TYPE int USING hash
+                       AS OPERATOR 1 =, FUNCTION 2 hashint4extended(int, bigint)""")
 
 
 @test

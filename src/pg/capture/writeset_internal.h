@@ -65,6 +65,8 @@ extern void value_type_init(ValueType *type, Oid typid, MemoryContext cx);
 extern bool value_holds_oids(Oid typid);
 /* The same without enums, so true if nodes can sort the values of the type differently. */
 extern bool value_holds_oid_aliases(Oid typid);
+/* Whether the type, or a part of it, is a base type, an enum or a row type that passes the test. */
+extern bool value_holds_type(Oid typid, bool (*matches) (Oid typid));
 /* An extension's function may leave parts of a C struct uninitialized, so that each node would compute other bytes. */
 extern bool value_may_hold_padding(Oid typid);
 /* Lock the relations whose row types are part of the type in ACCESS SHARE mode, which keeps their columns from changing. */

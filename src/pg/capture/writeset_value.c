@@ -47,8 +47,7 @@ static bool is_oid_alias(Oid typid)
 	return typid == ACLITEMOID || value_objects_catalog_of_type(typid) != NULL;
 }
 
-/* Whether the type, or a part of it, is a base type, an enum or a row type that passes the test. */
-static bool holds_type(Oid typid, bool (*matches) (Oid typid))
+bool value_holds_type(Oid typid, bool (*matches) (Oid typid))
 {
 	Oid			base = getBaseType(typid);
 	Oid			element;
@@ -66,17 +65,17 @@ static bool holds_type(Oid typid, bool (*matches) (Oid typid))
 
 				for (int i = 0; i < desc->natts && !holds; i++)
 					if (!TupleDescAttr(desc, i)->attisdropped)
-						holds = holds_type(TupleDescAttr(desc, i)->atttypid, matches);
+						holds = value_holds_type(TupleDescAttr(desc, i)->atttypid, matches);
 				ReleaseTupleDesc(desc);
 				return holds;
 			}
 		case TYPTYPE_RANGE:
-			return holds_type(get_range_subtype(base), matches);
+			return value_holds_type(get_range_subtype(base), matches);
 		case TYPTYPE_MULTIRANGE:
-			return holds_type(get_multirange_range(base), matches);
+			return value_holds_type(get_multirange_range(base), matches);
 		default:
 			element = get_element_type(base);
-			return OidIsValid(element) ? holds_type(element, matches) : matches(base);
+			return OidIsValid(element) ? value_holds_type(element, matches) : matches(base);
 	}
 }
 
@@ -87,12 +86,12 @@ static bool is_oid_alias_or_enum(Oid typid)
 
 bool value_holds_oids(Oid typid)
 {
-	return holds_type(typid, is_oid_alias_or_enum);
+	return value_holds_type(typid, is_oid_alias_or_enum);
 }
 
 bool value_holds_oid_aliases(Oid typid)
 {
-	return holds_type(typid, is_oid_alias);
+	return value_holds_type(typid, is_oid_alias);
 }
 
 static bool is_extension_struct(Oid typid)
@@ -102,10 +101,10 @@ static bool is_extension_struct(Oid typid)
 
 bool value_may_hold_padding(Oid typid)
 {
-	return holds_type(typid, is_extension_struct);
+	return value_holds_type(typid, is_extension_struct);
 }
 
-/* Returns false, so that holds_type() visits every part. */
+/* Returns false, so that value_holds_type() visits every part. */
 static bool lock_row_type(Oid typid)
 {
 	Oid			relid = get_typ_typrelid(typid);
@@ -121,7 +120,7 @@ static bool lock_row_type(Oid typid)
 void value_lock_row_types(const ValueType *type)
 {
 	if (type->settings == TEXT_ALL)
-		(void) holds_type(type->base, lock_row_type);
+		(void) value_holds_type(type->base, lock_row_type);
 }
 
 static TextSettings settings_of(Oid typid)

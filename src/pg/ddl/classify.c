@@ -40,13 +40,11 @@
 #include "catalog/heap.h"
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
-#include "catalog/pg_am.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_namespace.h"
-#include "catalog/pg_opclass.h"
 #include "catalog/pg_type.h"
 #include "commands/defrem.h"
 #include "commands/extension.h"
@@ -56,7 +54,6 @@
 #include "parser/parse_type.h"
 #include "storage/lmgr.h"
 #include "tcop/utility.h"
-#include "utils/catcache.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
@@ -1094,40 +1091,6 @@ classify_extension(DdlCommand *c)
 	c->text = ddl_extension_text(c->stmt);
 }
 
-/* A type's hash functions compute the keys of its values, so its tables must have no open writer when they change. */
-static void
-classify_operator_class(DdlCommand *c)
-{
-	CreateOpClassStmt *stmt = castNode(CreateOpClassStmt, c->stmt);
-	Oid			type = LookupTypeNameOid(NULL, stmt->datatype, true);
-
-	classify_new_object(c);
-	if (c->scope == DDL_CLUSTER && strcmp(stmt->amname, "hash") == 0 && OidIsValid(type))
-		add_tables_with(c, type);
-}
-
-static void
-classify_operator_family(DdlCommand *c)
-{
-	AlterOpFamilyStmt *stmt = castNode(AlterOpFamilyStmt, c->stmt);
-	Oid			family;
-	CatCList   *classes;
-
-	c->scope = DDL_CLUSTER;
-	if (strcmp(stmt->amname, "hash") != 0)
-		return;
-	family = get_opfamily_oid(HASH_AM_OID, stmt->opfamilyname, true);
-	classes = SearchSysCacheList1(CLAAMNAMENSP, ObjectIdGetDatum(HASH_AM_OID));
-	for (int i = 0; i < classes->n_members; i++)
-	{
-		Form_pg_opclass class = (Form_pg_opclass) GETSTRUCT(&classes->members[i]->tuple);
-
-		if (class->opcfamily == family)
-			add_tables_with(c, class->opcintype);
-	}
-	ReleaseSysCacheList(classes);
-}
-
 static void
 classify_cluster(DdlCommand *c)
 {
@@ -1252,9 +1215,9 @@ static const struct
 	{T_CreateEnumStmt, classify_new_object},
 	{T_CreateRangeStmt, classify_new_object},
 	{T_CreateDomainStmt, classify_new_object},
-	{T_CreateOpClassStmt, classify_operator_class},
+	{T_CreateOpClassStmt, classify_new_object},
 	{T_CreateOpFamilyStmt, classify_new_object},
-	{T_AlterOpFamilyStmt, classify_operator_family},
+	{T_AlterOpFamilyStmt, classify_cluster},
 	{T_CreateCastStmt, classify_cluster},
 	{T_CreateConversionStmt, classify_new_object},
 	{T_CreateRoleStmt, classify_cluster},

@@ -175,3 +175,40 @@ List *ddl_tables_with_type(Oid type, bool is_transitive)
 			tables = foreach_delete_current(tables, cell);
 	return tables;
 }
+
+List *ddl_tables_with_column(bool (*matches)(Oid type), int flags)
+{
+	SysScanDesc scan =
+		catalog_scan_user_oids(AttributeRelationId, InvalidOid, Anum_pg_attribute_attrelid);
+	List *other_types = NIL;
+	List *tables = NIL;
+	HeapTuple row;
+
+	while (!((flags & COLUMNS_ONLY_FIRST) && tables != NIL) &&
+		   HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		Form_pg_attribute column = (Form_pg_attribute) GETSTRUCT(row);
+		Oid type = column->atttypid;
+		Oid table = column->attrelid;
+
+		if (column->attnum <= 0 || column->attisdropped || list_member_oid(other_types, type))
+			continue;
+		if ((flags & COLUMNS_OF_INDEXES) && get_rel_relkind(table) == RELKIND_INDEX)
+			table = IndexGetRelation(table, true);
+		/* The type of a node-local table's column can be dropped concurrently. */
+		if (type >= FirstNormalObjectId && !nodedb_relid_is_distributed(table))
+			continue;
+		if (!matches(type))
+		{
+			if (type < FirstNormalObjectId)
+				other_types = lappend_oid(other_types, type);
+		}
+		else if (nodedb_relid_is_distributed(table))
+			tables = lappend_oid(tables, table);
+	}
+	catalog_scan_end(scan);
+	list_free(other_types);
+	list_sort(tables, list_oid_cmp);
+	list_deduplicate_oid(tables);
+	return tables;
+}

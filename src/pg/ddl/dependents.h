@@ -28,4 +28,13 @@ extern TypeUsers ddl_type_users(Oid type, bool is_transitive);
 /* The replicated tables among those users. */
 extern List *ddl_tables_with_type(Oid type, bool is_transitive);
 
+#define COLUMNS_ONLY_FIRST 1 /* stop at the first table */
+#define COLUMNS_OF_INDEXES 2 /* the expressions of a table's indexes count as its columns */
+
+/*
+ * The replicated tables with a column whose type passes the test, in the order of their OIDs. Unlike
+ * ddl_type_users(), this finds built-in types too, on which PostgreSQL records no dependencies.
+ */
+extern List *ddl_tables_with_column(bool (*matches)(Oid type), int flags);
+
 #endif

@@ -13,6 +13,7 @@
 
 #include "ddl.h"
 #include "ddl_internal.h"
+#include "dependents.h"
 #include "preexisting.h"
 #include "ddl/role/roles.h"
 #include "token_sweep.h"
@@ -24,7 +25,6 @@
 #include "hooks.h"
 #include "state/member/cluster_version.h"
 #include "scope.h"
-#include "util/catalog_scan.h"
 #include "util/process_mode.h"
 
 #include "access/htup_details.h"
@@ -163,38 +163,9 @@ static void take_keys(ObjectAccessType access, const NameCatalog *catalog, Oid o
 
 /* ---- tokens ---- */
 
-/* PostgreSQL records no dependencies on built-in types, so this reads the columns of all tables. */
 List *named_objects_reference_tables(bool only_first)
 {
-	SysScanDesc scan =
-		catalog_scan_user_oids(AttributeRelationId, InvalidOid, Anum_pg_attribute_attrelid);
-	List *other_types = NIL;
-	List *tables = NIL;
-	HeapTuple row;
-
-	while (!(only_first && tables != NIL) && HeapTupleIsValid(row = systable_getnext(scan)))
-	{
-		Form_pg_attribute column = (Form_pg_attribute) GETSTRUCT(row);
-		Oid type = column->atttypid;
-
-		if (column->attnum <= 0 || column->attisdropped || list_member_oid(other_types, type))
-			continue;
-		/* The type of a node-local table's column can be dropped concurrently. */
-		if (type >= FirstNormalObjectId && !nodedb_relid_is_distributed(column->attrelid))
-			continue;
-		if (!value_holds_oid_aliases(type))
-		{
-			if (type < FirstNormalObjectId)
-				other_types = lappend_oid(other_types, type);
-		}
-		else if (nodedb_relid_is_distributed(column->attrelid))
-			tables = lappend_oid(tables, column->attrelid);
-	}
-	catalog_scan_end(scan);
-	list_free(other_types);
-	list_sort(tables, list_oid_cmp);
-	list_deduplicate_oid(tables);
-	return tables;
+	return ddl_tables_with_column(value_holds_oid_aliases, only_first ? COLUMNS_ONLY_FIRST : 0);
 }
 
 static bool needs_token(const ObjectAddress *object, int drop_flags)

@@ -13,6 +13,7 @@
 #include "cache_limit.h"
 #include "catalog_rows.h"
 #include "definitions.h"
+#include "hash_support.h"
 #include "index_unshared.h"
 #include "names.h"
 #include "preexisting.h"
@@ -145,6 +146,8 @@ ddl_touched_object_access(ObjectAccessType access, Oid classid, Oid objid, int s
 		note_object(&current->altered, classid, objid, 0);
 	else if (access == OAT_DROP)
 		note_object(&current->dropped, classid, objid, subid);
+	if ((access == OAT_POST_CREATE || access == OAT_DROP) && current->scope == DDL_CLUSTER)
+		hash_support_lock_tables(current, classid, objid);
 	if (access != OAT_POST_CREATE && current->scope == DDL_CLUSTER)
 	{
 		ObjectAddress object;

@@ -1,0 +1,89 @@
+/*
+ * hash_support.c: locks the tables whose keys change with a type's hash functions.
+ *
+ * A value's keys for locks and certification come from the best hash function of its type
+ * (../capture/writeset_relation.c). Two transactions that used different functions would not conflict.
+ *
+ * Invariant: a command that adds or removes a member of a hash operator family holds an exclusive lock
+ * on all nodes on every replicated table that may hash that member's type.
+ */
+#include "hash_support.h"
+
+#include "dependents.h"
+#include "table_locks.h"
+
+#include "capture/writeset_internal.h"
+#include "util/catalog_scan.h"
+
+#include "access/transam.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_amop.h"
+#include "catalog/pg_amproc.h"
+#include "catalog/pg_opfamily.h"
+#include "utils/typcache.h"
+
+static Oid changed_type;
+
+/* Returns a copy. The running command may have just written the row. */
+static void *read_form(Oid catalog, Oid index, Oid object)
+{
+	SysScanDesc scan = catalog_scan_latest(catalog, index, 1, object);
+	HeapTuple row = heap_copytuple(systable_getnext(scan));
+
+	catalog_scan_end(scan);
+	if (row == NULL)
+		elog(ERROR, "object %u of catalog %u is missing", object, catalog);
+	return GETSTRUCT(row);
+}
+
+/* Returns InvalidOid unless the object is a member of a hash operator family. */
+static Oid find_hashed_type(Oid catalog, Oid object)
+{
+	if (catalog == AccessMethodOperatorRelationId)
+	{
+		Form_pg_amop member = read_form(catalog, AccessMethodOperatorOidIndexId, object);
+
+		return member->amopmethod == HASH_AM_OID ? member->amoplefttype : InvalidOid;
+	}
+	if (catalog == AccessMethodProcedureRelationId)
+	{
+		Form_pg_amproc function = read_form(catalog, AccessMethodProcedureOidIndexId, object);
+		Form_pg_opfamily family =
+			read_form(OperatorFamilyRelationId, OpfamilyOidIndexId, function->amprocfamily);
+
+		return family->opfmethod == HASH_AM_OID ? function->amproclefttype : InvalidOid;
+	}
+	return InvalidOid;
+}
+
+/* A built-in family is found first, and cannot be changed. */
+static bool has_built_in_hash(Oid type)
+{
+	const TypeCacheEntry *entry;
+
+	if (type >= FirstNormalObjectId)
+		return false;
+	entry = lookup_type_cache(type, TYPECACHE_HASH_EXTENDED_PROC);
+	return OidIsValid(entry->hash_extended_proc) && entry->hash_opf < FirstNormalObjectId;
+}
+
+static bool is_changed_type(Oid type)
+{
+	return type == changed_type;
+}
+
+static bool holds_changed_type(Oid type)
+{
+	return value_holds_type(type, is_changed_type);
+}
+
+void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object)
+{
+	ListCell *cell;
+
+	changed_type = find_hashed_type(catalog, object);
+	if (!OidIsValid(changed_type) || has_built_in_hash(changed_type))
+		return;
+	foreach (cell, ddl_tables_with_column(holds_changed_type, COLUMNS_OF_INDEXES))
+		ddl_lock_touched(command, RelationRelationId, lfirst_oid(cell));
+}
