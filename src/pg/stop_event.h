@@ -17,6 +17,7 @@
  *             lock-again         a table lock request was given up, and is about to be made again
  *             before-retry       a statement that lost a conflict is about to run again, in a new transaction
  *             remote-speculative a branch has a row of INSERT ... ON CONFLICT, which is checked and not confirmed
+ *             dirty-fetch        a search for a conflict has read an index entry, but not its row; also in a branch
  *             remote-duplicate   a branch has reported a possible duplicate, which is not confirmed yet
  *             remote-replied     one of several requests to branches is answered, and that branch's next one is not sent
  *             branches-released  the bases of remote groups are known, and the branches roll back

@@ -42,6 +42,7 @@
 #include "session/local_writers.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "stop_event.h"
 #include "state/member/node_properties.h"
 #include "shmem.h"
 #include "transaction_end.h"
@@ -215,6 +216,12 @@ bool node_properties_agree(const char *name)
 }
 
 void session_note_local_write(void)
+{
+}
+
+char *nodedb_stop_at = "";
+
+void stop_event_wait(const char *name)
 {
 }
 

@@ -158,6 +158,24 @@ def a_queued_change_that_names_a_renamed_table_asks_for_a_retry(c):
 
 
 @test
+def do_nothing_finds_a_row_that_is_updated_during_its_search(c):
+    make_counters(c, "sought")
+    c.execute(1, "CREATE INDEX ON sought (n)")
+    with Sessions(c) as s:
+        updater, inserter = s.on(1, "SET nodedb.stop_at = ''"), s.on(REMOTE, "BEGIN")
+        stop_applier(c, 1, "dirty-fetch")
+        try:
+            inserter.connection.send("INSERT INTO sought VALUES (1), (9) ON CONFLICT DO NOTHING")
+            stopped(c, 1, "dirty-fetch")
+            updater.run("UPDATE sought SET n = 1 WHERE id = 1")
+        finally:
+            stop_applier(c, 1, "")
+        poll("the INSERT",
+             lambda: release(c, 1, "dirty-fetch") == 0 and not inserter.connection.waiting())
+        equal(inserter.outcome(), "ok")
+
+
+@test
 def an_earlier_search_of_the_statement_does_not_hide_a_duplicate(c):
     make_counters(c, "rekeyed")
     fails("23505", c.execute, REMOTE, """

@@ -23,6 +23,7 @@
 #include "locks/on_conflict.h"
 #include "locks/rows.h"
 #include "session/read.h"
+#include "stop_event.h"
 #include "utils/snapmgr.h"
 
 TableScanDesc tableam_scan_begin(Relation rel, Snapshot snapshot, int nkeys, struct ScanKeyData *key, ParallelTableScanDesc parallel, uint32 flags)
@@ -109,8 +110,11 @@ bool tableam_index_fetch_tuple(struct IndexFetchTableData *scan, ItemPointer tid
 							   bool *all_dead)
 {
 	ItemPointerData root = *tid;
-	bool		found = (remote_owns_fetch(scan) ? row_storage_remote : tableam_heap)->index_fetch_tuple(scan, tid, snapshot, slot, call_again, all_dead);
+	bool		found;
 
+	if (unlikely(nodedb_stop_at[0] != '\0') && snapshot->snapshot_type == SNAPSHOT_DIRTY)
+		stop_event_wait("dirty-fetch");
+	found = (remote_owns_fetch(scan) ? row_storage_remote : tableam_heap)->index_fetch_tuple(scan, tid, snapshot, slot, call_again, all_dead);
 	if (found && snapshot->snapshot_type == SNAPSHOT_DIRTY)
 	{
 		read_duplicate_found(scan->rel, &root, &slot->tts_tid);

@@ -10,6 +10,7 @@
 
 #include "failover.h"
 #include "request.h"
+#include "unique_search.h"
 
 #include "scale/remote/index_limits.h"
 #include "scale/remote/probe.h"
@@ -83,11 +84,19 @@ static void search_index(Lookups *lookups, Relation index)
 
 	while (has_next_key(lookups))
 	{
+		UniqueSearch search = unique_search_begin();
+		bool found;
+
 		row_codec_get(&codec, &lookups->keys, values, nulls);
 		for (int i = 0; i < desc->natts; i++)
 			index_init_equality_key(&keys[i], index, i, values[i], nulls[i]);
-		index_rescan(scan, keys, desc->natts, NULL, 0);
-		put_answer(lookups, index_getnext_slot(scan, ForwardScanDirection, lookups->row));
+		do
+		{
+			index_rescan(scan, keys, desc->natts, NULL, 0);
+			found = index_getnext_slot(scan, ForwardScanDirection, lookups->row);
+		} while (!found && lookups->snapshot->snapshot_type == SNAPSHOT_DIRTY &&
+				 unique_search_must_repeat(&search));
+		put_answer(lookups, found);
 	}
 	index_endscan(scan);
 	row_codec_end(&codec);

@@ -13,6 +13,7 @@
 #include "request.h"
 #include "scan_filter.h"
 #include "table_search.h"
+#include "unique_search.h"
 
 #include "scale/remote/index_limits.h"
 #include "scale/remote/storage_internal.h"
@@ -25,7 +26,6 @@
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "pgtime.h"
-#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -183,54 +183,29 @@ static BatchMark next_wanted_row(BranchScan *scan, ScanDirection direction, int6
 	return BATCH_END;
 }
 
+static bool searches_unique_value(const BranchScan *scan)
+{
+	return scan->snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->index != NULL &&
+		   index_is_checked_at_once(scan->index);
+}
+
 /* Whether a running transaction has replaced the committed row, and its unique value still has one. */
 static bool is_kept_by_writer(const BranchScan *scan)
 {
-	bool has_new = false;
-	SnapshotData dirty;
-	TupleTableSlot *slot;
-	IndexScanDesc probe;
-
-	if (scan->snapshot->snapshot_type != SNAPSHOT_DIRTY ||
-		TransactionIdIsValid(scan->snapshot->xmin) || !TransactionIdIsValid(scan->snapshot->xmax) ||
-		scan->index == NULL || !index_is_checked_at_once(scan->index))
-		return false;
-	InitDirtySnapshot(dirty);
-	slot = table_slot_create(scan->rel, NULL);
-	probe = pg_index_beginscan(scan->rel, scan->index, &dirty, scan->key_count);
-	index_rescan(probe, scan->keys, scan->key_count, NULL, 0);
-	while (index_getnext_slot(probe, ForwardScanDirection, slot))
-	{
-		uint16 flags = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask;
-
-		if (TransactionIdIsValid(dirty.xmin))
-			has_new |= (flags & HEAP_XMAX_INVALID) != 0 || HEAP_XMAX_IS_LOCKED_ONLY(flags);
-	}
-	index_endscan(probe);
-	ExecDropSingleTupleTableSlot(slot);
-	return has_new;
+	return searches_unique_value(scan) && !TransactionIdIsValid(scan->snapshot->xmin) &&
+		   TransactionIdIsValid(scan->snapshot->xmax) &&
+		   unique_search_versions(scan->rel, scan->index, scan->keys, scan->key_count).has_added;
 }
 
-/* Returns true if it had to wait. The scan has then started again. */
-static bool wait_for_writer(BranchScan *scan)
+static void start_again(BranchScan *scan)
 {
-	Snapshot dirty = scan->snapshot;
-	TransactionId writer = TransactionIdIsValid(dirty->xmin) ? dirty->xmin : dirty->xmax;
-	MemoryContext caller;
+	MemoryContext caller = MemoryContextSwitchTo(scan->cursor.context);
 
-	if (dirty->snapshot_type != SNAPSHOT_DIRTY || !TransactionIdIsValid(writer))
-		return false;
-	if (dirty->speculativeToken != 0)
-		SpeculativeInsertionWait(dirty->xmin, dirty->speculativeToken);
-	else
-		XactLockTableWait(writer, scan->rel, &scan->slot->tts_tid, XLTW_InsertIndexUnique);
-	caller = MemoryContextSwitchTo(scan->cursor.context);
 	if (scan->index_scan != NULL)
 		index_rescan(scan->index_scan, scan->keys, scan->key_count, NULL, 0);
 	else
 		table_rescan(scan->table_scan, NULL);
 	MemoryContextSwitchTo(caller);
-	return true;
 }
 
 static void put_row(BranchScan *scan, BatchMark mark, RowCodec *codec, StringInfo reply)
@@ -251,6 +226,7 @@ static bool put_rows(BranchScan *scan, ScanDirection direction, int limit, Strin
 	int start = reply->len;
 	int64 patience = (int64) limit * REJECTED_ROWS_FACTOR;
 	BatchMark mark = BATCH_MORE;
+	UniqueSearch search = unique_search_begin();
 	bool has_kept_row = false;
 
 	for (int count = 0; unlimited || (count < limit && reply->len < BATCH_BYTES); count++)
@@ -261,14 +237,22 @@ static bool put_rows(BranchScan *scan, ScanDirection direction, int limit, Strin
 		mark = next_wanted_row(scan, direction, &patience, reply->len == start);
 		if (scan->filter != NULL)
 			codec = row_codec_begin_format(codec.format, codec.desc);
+		if (mark == BATCH_END && reply->len == start && searches_unique_value(scan) &&
+			unique_search_must_repeat(&search))
+		{
+			start_again(scan);
+			continue;
+		}
 		if (mark >= BATCH_MORE)
 			break;
 		if (has_kept_row && TransactionIdIsValid(scan->snapshot->xmin))
 			continue;
 		if (is_kept_by_writer(scan))
 			has_kept_row = true;
-		else if (wait_for_writer(scan))
+		else if (scan->snapshot->snapshot_type == SNAPSHOT_DIRTY &&
+				 unique_search_await_writer(scan->rel, &scan->slot->tts_tid, scan->snapshot))
 		{
+			start_again(scan);
 			has_kept_row = false;
 			reply->len = start;
 			continue;

@@ -31,9 +31,6 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
-/* A scan can miss a row whose update commits meanwhile. */
-#define WITHHELD_SCANS_MAX 5
-
 typedef struct RemoteFetch
 {
 	IndexFetchHeapData heap; /* only to be told apart from heap's */
@@ -245,9 +242,8 @@ bool index_has_duplicate(Relation rel, Relation index, const Datum *values, cons
 	/* A stored entry is one of those that the scan finds. */
 	if (entry != ENTRY_WITHHELD)
 		return has_rows(rel, index, values, nulls, 2);
-	for (int attempt = 0; attempt < WITHHELD_SCANS_MAX; attempt++)
-		if (has_rows(rel, index, values, nulls, 1))
-			return true;
+	if (has_rows(rel, index, values, nulls, 1))
+		return true;
 	ereport(ERROR, (errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
 					errmsg("could not serialize access due to concurrent update"),
 					errdetail("A row with the same key in index \"%s\" has just been changed.",
