@@ -94,6 +94,7 @@ static UtilityHook *const inner_utility_rows[] = {
 	subscription_utility,		/* replicates the result of a command on a subscription */
 	index_references_utility,	/* keeps the OIDs of the indexes that rows refer to */
 	shard_statements_utility,	/* adapts COPY TO and ONLY to sharded tables */
+	copy_order_utility,			/* keeps COPY from buffering rows while user code runs */
 	partitioned_utility,		/* shards a new partition with a second command */
 	ddl_utility,				/* reserves and records it, so the rest runs in log order */
 	shard_commands_utility,		/* passes a command on to the shards */

@@ -83,6 +83,7 @@ extern UtilityHook transaction_limits_utility;
 extern UtilityHook trust_keys_utility;
 extern UtilityHook type_oids_utility;
 extern UtilityHook witness_utility;
+extern UtilityHook copy_order_utility;
 
 /* ---- the executor ---- */
 

@@ -143,6 +143,19 @@ def triggers_of_every_mode_fire_once_at_the_origin(c):
 
 
 @test
+def a_trigger_condition_can_free_the_key_of_a_later_row_of_a_copy(c):
+	make(c, "CREATE TABLE edition (id int PRIMARY KEY, state text, replaces int)",
+		 "INSERT INTO edition SELECT generate_series(100, 130)", "INSERT INTO edition VALUES (5, 'old')", "DELETE FROM edition WHERE id >= 100",
+		 "CREATE FUNCTION retire(old int) RETURNS boolean LANGUAGE sql AS $$ DELETE FROM edition WHERE id = old AND state = 'old'; SELECT false $$",
+		 "CREATE FUNCTION ignore() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'",
+		 "CREATE TRIGGER retire AFTER INSERT ON edition FOR EACH ROW WHEN (retire(NEW.replaces)) EXECUTE FUNCTION ignore()")
+	for i in c:
+		c.execute(i, "VACUUM edition")  # so that new rows precede the old one
+	c.execute(1, "COPY edition FROM PROGRAM 'echo 1,new,5; echo 5,new,' (FORMAT csv)")
+	equal(seen(c, "SELECT string_agg(id || state, ' ' ORDER BY id) FROM edition"), "1new 5new")
+
+
+@test
 def functions_in_indexes_run_as_the_owner(c):
 	"""The owner of a table writes them; appliers, and who refreshes his views, are superusers. Here the function fails for those."""
 	make(c, "CREATE ROLE mallory", "CREATE SCHEMA den AUTHORIZATION mallory")

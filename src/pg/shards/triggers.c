@@ -10,6 +10,7 @@
 #include "as_table.h"
 
 #include "moved_triggers.h"
+#include "session/copy_order.h"
 #include "shard_tid.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
@@ -399,26 +400,12 @@ static bool has_triggers_on_shards(Oid relid)
 	return false;
 }
 
-/* COPY collects the rows of each partition, unless its WHERE clause is volatile. */
+/* COPY would collect the rows of each shard, and so fire their triggers in another order. */
 void shard_triggers_keep_copy_order(UtilityCall *call)
 {
-	CopyStmt *copy = (CopyStmt *) call->pstmt->utilityStmt;
-	Oid relid = RangeVarGetRelid(copy->relation, NoLock, true);
-	NullTest *always;
+	Oid relid = RangeVarGetRelid(((CopyStmt *) call->pstmt->utilityStmt)->relation, NoLock, true);
 
-	if (nodedb_shard_triggers || get_rel_relkind(relid) != RELKIND_PARTITIONED_TABLE ||
-		!has_triggers_on_shards(relid))
-		return;
-	always = makeNode(NullTest);
-	always->arg =
-		(Expr *) makeFuncCall(list_make2(makeString("pg_catalog"), makeString("clock_timestamp")),
-							  NIL, COERCE_EXPLICIT_CALL, -1);
-	always->nulltesttype = IS_NOT_NULL;
-	always->location = -1;
-	call->pstmt = copyObject(call->pstmt);
-	copy = (CopyStmt *) call->pstmt->utilityStmt;
-	copy->whereClause =
-		copy->whereClause == NULL
-			? (Node *) always
-			: (Node *) makeBoolExpr(AND_EXPR, list_make2(copy->whereClause, always), -1);
+	if (!nodedb_shard_triggers && get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE &&
+		has_triggers_on_shards(relid))
+		copy_order_store_singly(call);
 }

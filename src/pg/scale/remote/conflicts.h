@@ -2,7 +2,8 @@
  * conflicts.h: the new rows that may have duplicates in a remote table.
  *
  * A branch reports them with each change. The executor checks them when it inserts the index entries
- * (index_scan.c). COPY runs triggers' conditions between those checks, so other changes can intervene.
+ * (index_scan.c). Other changes can come between those checks, if a subscription's first copy
+ * evaluates a trigger's condition.
  *
  * Invariants:
  * 1. A report is kept until it is checked, or its row is rolled back.
