@@ -42,6 +42,7 @@
 #include "session/local_writers.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "state/commit/schema_version.h"
 #include "stop_event.h"
 #include "state/member/node_properties.h"
 #include "shmem.h"
@@ -216,6 +217,10 @@ bool node_properties_agree(const char *name)
 }
 
 void session_note_local_write(void)
+{
+}
+
+void schema_version_refresh_caches(void)
 {
 }
 

@@ -124,6 +124,36 @@ def a_row_is_checked_again_after_a_concurrent_update(c):
 
 
 @test
+def a_running_statement_never_uses_the_new_owner_of_a_name(c):
+    function = ("CREATE OR REPLACE FUNCTION combine(int, int) RETURNS int IMMUTABLE STRICT"
+                " PARALLEL SAFE LANGUAGE internal AS '%s'")
+    create = "CREATE TEXT SEARCH CONFIGURATION words (COPY = %s)"
+    stems = "to_tsvector('words', 'cats ' || n) @@ 'cat'"
+    sums = "combine(n, 0) = n"
+    for condition, change in (
+            (stems, "ALTER TEXT SEARCH CONFIGURATION words RENAME TO old; " + create % "simple"),
+            (sums, "ALTER FUNCTION combine RENAME TO old; " + function % "int4mul"),
+            (sums, function % "int4mul"),
+            (sums, "DROP FUNCTION combine"),
+            (sums + " AND " + stems, "CREATE SCHEMA unrelated; DROP SCHEMA unrelated")):
+        for statement in "SELECT FROM t", "DELETE FROM t":
+            c.execute(1, "DROP TEXT SEARCH CONFIGURATION IF EXISTS words, old;"
+                         " DROP FUNCTION IF EXISTS combine, old;"
+                         f" {create % 'english'}; {function % 'int4pl'}")
+            with Sessions(c) as s:
+                gate, t = s.on(1, "SELECT pg_advisory_lock(9)"), s.on(1, "BEGIN")
+                t.run(f"SELECT FROM t WHERE id <= 9 AND {condition}")  # fills the caches
+                t.run("ROLLBACK; BEGIN")
+                t.wait_for(gate, f"{statement} WHERE (SELECT pg_advisory_xact_lock(9)::text = '')"
+                                 f" AND id <= 9 AND {condition}")
+                c.execute(2, change)
+                gate.run("SELECT pg_advisory_unlock(9)")
+                result = t.outcome()
+                if result != "40001" or "unrelated" in change:
+                    equal((result, t.connection.affected), ("ok", 9), f"{statement}: {change}")
+
+
+@test
 def explain_shows_the_filter(c):
     query = "SELECT FROM t WHERE n < 9 AND is_odd(n) FOR UPDATE"
     for options, counts in ("", ""), (", ANALYZE, TIMING OFF", r" \(actual rows=8(.00)? loops=1\)"):

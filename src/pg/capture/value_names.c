@@ -13,6 +13,7 @@
  */
 #include "value_names.h"
 
+#include "peer_names.h"
 #include "writeset_internal.h"
 
 #include "state/member/databases.h"
@@ -435,6 +436,8 @@ void value_names_watch_resolved(void)
 
 void value_names_note_resolved(const NameCatalog *catalog, Oid object, const char *name, Oid schema)
 {
+	if (peer_names_resolved != NULL)
+		peer_names_resolved(catalog, object);
 	if (!is_watching())
 		return;
 	if (reader.objects == NULL)

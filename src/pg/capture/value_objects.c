@@ -8,6 +8,7 @@
  */
 #include "value_objects.h"
 
+#include "peer_names.h"
 #include "value_names.h"
 #include "value_tokens.h"
 
@@ -233,6 +234,8 @@ static void put_name(ValueEncoder *encoder, const NameCatalog *catalog, Oid obje
 	if (value_use_is_in_log(encoder->use) ||
 		(encoder->use == VALUE_FOR_KEY && IsolationIsSerializable() && MyBackendType == B_BACKEND))
 		value_names_use_object(catalog, object, row, encoder->use == VALUE_FOR_ROW);
+	if (encoder->use == VALUE_FOR_PEER && object >= FirstNormalObjectId)
+		peer_names_note(catalog, object, row);
 	if (catalog->schema_column != 0)
 		value_objects_put(encoder, REGNAMESPACEOID, schema);
 	value_codec__put_string(encoder, name);

@@ -27,6 +27,7 @@
 #include "core/wire/wire.h"
 #include "fmgr.h"
 #include "miscadmin.h"
+#include "capture/peer_names.h"
 #include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "tcop/tcopprot.h"
@@ -211,6 +212,7 @@ ddl_record_command_with_oids(const char *text, Oid type_oids, const List *result
 
 	encode_command(&record, text, NULL, NULL, type_oids, results);
 	value_names_before_command();
+	peer_names_forget();
 	writeset_utility(record.data, record.len);
 	schema_version_will_change();
 	return record;

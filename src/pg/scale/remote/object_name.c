@@ -4,11 +4,13 @@
 #include "object_name.h"
 #include "protocol.h"
 
+#include "capture/peer_names.h"
+
 #include "access/htup_details.h"
 #include "access/transam.h"
 #include "catalog/namespace.h"
-#include "catalog/objectaddress.h"
 #include "catalog/pg_collation.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
@@ -18,28 +20,40 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
+/* Returns the object's schema, or InvalidOid if it is a schema itself. */
+static Oid note_name(Oid catalog_oid, Oid object, char **name)
+{
+	const NameCatalog *catalog = value_objects_catalog(catalog_oid);
+	HeapTuple row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
+	Oid schema;
+
+	if (!HeapTupleIsValid(row))
+		peer_names_raise_changed(catalog);
+	peer_names_note(catalog, object, row);
+	*name = pstrdup(value_objects_name(catalog, row, &schema));
+	ReleaseSysCache(row);
+	return schema;
+}
+
 /* Returns true if the object was sent by name. */
 static bool put_object(StringInfo out, Oid catalog, Oid object)
 {
-	int cache;
-	HeapTuple tuple;
-	bool isnull;
-	Datum schema;
-	Datum name;
+	char *schema_name;
+	char *name;
 
 	pq_sendint32(out, Min(object, FirstUnpinnedObjectId));
 	if (object < FirstUnpinnedObjectId)
 		return false;
-	cache = get_object_catcache_oid(catalog);
-	tuple = SearchSysCache1(cache, ObjectIdGetDatum(object));
-	if (!HeapTupleIsValid(tuple))
-		elog(ERROR, "cache lookup failed for object %u of catalog %u", object, catalog);
-	schema = SysCacheGetAttr(cache, tuple, get_object_attnum_namespace(catalog), &isnull);
-	name = SysCacheGetAttr(cache, tuple, get_object_attnum_name(catalog), &isnull);
-	protocol_put_string(out, get_namespace_name(DatumGetObjectId(schema)));
-	protocol_put_string(out, NameStr(*DatumGetName(name)));
-	ReleaseSysCache(tuple);
+	(void) note_name(NamespaceRelationId, note_name(catalog, object, &name), &schema_name);
+	protocol_put_string(out, schema_name);
+	protocol_put_string(out, name);
 	return true;
+}
+
+static void note_resolved(Oid catalog, Oid object)
+{
+	if (peer_names_resolved != NULL && OidIsValid(object))
+		peer_names_resolved(value_objects_catalog(catalog), object);
 }
 
 /* Returns false, with *object set, for a built-in object. */
@@ -49,12 +63,16 @@ static bool get_name(StringInfo in, Oid *object, Datum *schema, Datum *name)
 	if (*object < FirstUnpinnedObjectId)
 		return false;
 	*schema = ObjectIdGetDatum(get_namespace_oid(pq_getmsgrawstring(in), true));
+	note_resolved(NamespaceRelationId, DatumGetObjectId(*schema));
 	*name = CStringGetDatum(pq_getmsgrawstring(in));
 	return true;
 }
 
-static Oid require_object(Oid object, const char *kind, Datum name, char **missing)
+static Oid require_object(Oid object, Oid catalog, Datum name, char **missing)
 {
+	const char *kind = value_objects_catalog(catalog)->noun;
+
+	note_resolved(catalog, object);
 	if (!OidIsValid(object) && missing != NULL)
 		*missing = psprintf("%s \"%s\"", kind, DatumGetCString(name));
 	else if (!OidIsValid(object))
@@ -78,8 +96,8 @@ Oid object_name_get_type(StringInfo in, char **missing)
 
 	if (!get_name(in, &type, &schema, &name))
 		return type;
-	return require_object(GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid, name, schema), "type",
-						  name, missing);
+	return require_object(GetSysCacheOid2(TYPENAMENSP, Anum_pg_type_oid, name, schema),
+						  TypeRelationId, name, missing);
 }
 
 void object_name_put_collation(StringInfo out, Oid collation)
@@ -100,7 +118,7 @@ Oid object_name_get_collation(StringInfo in, char **missing)
 	if (!OidIsValid(collation))
 		collation =
 			GetSysCacheOid3(COLLNAMEENCNSP, Anum_pg_collation_oid, name, Int32GetDatum(-1), schema);
-	return require_object(collation, "collation", name, missing);
+	return require_object(collation, CollationRelationId, name, missing);
 }
 
 void object_name_put_function(StringInfo out, Oid function)
@@ -130,7 +148,7 @@ Oid object_name_get_function(StringInfo in, char **missing)
 		types->values[i] = object_name_get_type(in, missing);
 	function =
 		GetSysCacheOid3(PROCNAMEARGSNSP, Anum_pg_proc_oid, name, PointerGetDatum(types), schema);
-	return require_object(function, "function", name, missing);
+	return require_object(function, ProcedureRelationId, name, missing);
 }
 
 void object_name_put_operator(StringInfo out, Oid oid)
@@ -158,5 +176,5 @@ Oid object_name_get_operator(StringInfo in, char **missing)
 	left = ObjectIdGetDatum(object_name_get_type(in, missing));
 	right = ObjectIdGetDatum(object_name_get_type(in, missing));
 	found = GetSysCacheOid4(OPERNAMENSP, Anum_pg_operator_oid, name, left, right, schema);
-	return require_object(found, "operator", name, missing);
+	return require_object(found, OperatorRelationId, name, missing);
 }

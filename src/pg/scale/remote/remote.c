@@ -26,6 +26,7 @@
 #include "view.h"
 #include "write_queue.h"
 
+#include "capture/peer_names.h"
 #include "capture/value_names.h"
 #include "capture/writeset.h"
 #include "state/member/health.h"
@@ -236,11 +237,13 @@ static void send_request(Branch *branch, RemoteHeader *header, const StringInfoD
 
 	if (branch->link == NULL)
 		return;
+	header->schema = schema_version_get();
+	if (request != NULL)
+		peer_names_check(&header->schema);
 	message = makeStringInfo();
 	header->number = ++branch->number;
 	header->kept = branch->level;
 	header->required_default = required[1];
-	header->schema = schema_version_get();
 	header->lock_timeout_ms = LockTimeout;
 	header->deadlock_timeout_ms = DeadlockTimeout;
 	header->has_queue =

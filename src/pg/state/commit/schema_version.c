@@ -24,6 +24,7 @@
 typedef struct SharedVersion
 {
 	pg_atomic_uint64 changed;
+	pg_atomic_uint64 announced;		 /* the last schema change that has sent its invalidations */
 	pg_atomic_uint32 covers_startup; /* `changed` includes the changes before the server started */
 	pg_atomic_uint64 overdue;		 /* see schema_version_set_overdue() */
 
@@ -36,6 +37,7 @@ typedef struct SharedVersion
 
 static SharedVersion *shared;
 static LocalTransactionId changing_lxid = InvalidLocalTransactionId;
+static uint64 noted_index; /* of this process's last schema change */
 /* The number of reaches that apply. After an abort it is too high, which is safe. */
 static int replayed_reaches = 0;
 
@@ -50,6 +52,7 @@ void schema_version_shmem_init(void *at, bool found)
 	if (found)
 		return;
 	pg_atomic_init_u64(&shared->changed, 0);
+	pg_atomic_init_u64(&shared->announced, 0);
 	pg_atomic_init_u32(&shared->covers_startup, 0);
 	pg_atomic_init_u64(&shared->overdue, 0);
 	pg_atomic_init_u64(&shared->watched_at, 0);
@@ -60,11 +63,11 @@ void schema_version_shmem_init(void *at, bool found)
 			pg_atomic_init_u64(&shared->replayed_at[slot][reach], 0);
 }
 
-static void raise_index(uint64 index)
+static void raise_index(pg_atomic_uint64 *shared_index, uint64 index)
 {
-	uint64 old = pg_atomic_read_u64(&shared->changed);
+	uint64 old = pg_atomic_read_u64(shared_index);
 
-	while (old < index && !pg_atomic_compare_exchange_u64(&shared->changed, &old, index))
+	while (old < index && !pg_atomic_compare_exchange_u64(shared_index, &old, index))
 		;
 }
 
@@ -87,7 +90,8 @@ void schema_version_note(uint64 index)
 {
 	if (changing_lxid != pg_lxid(MyProc))
 		return;
-	raise_index(index);
+	raise_index(&shared->changed, index);
+	noted_index = index;
 	if (replayed_reaches > SCHEMA_REACHES_ALL && schema_version_lagged_at(GetCurrentTimestamp()))
 		discard_cached_plans();
 }
@@ -99,7 +103,8 @@ SchemaVersion schema_version_get(void)
 	/* The ledger does not say which entries were schema changes, so any of them may have been. */
 	if (unlikely(pg_atomic_read_u32(&shared->covers_startup) == 0) && version.applied > 0)
 	{
-		raise_index(version.applied);
+		raise_index(&shared->announced, version.applied);
+		raise_index(&shared->changed, version.applied);
 		pg_atomic_write_u32(&shared->covers_startup, 1);
 	}
 	pg_read_barrier();
@@ -107,11 +112,23 @@ SchemaVersion schema_version_get(void)
 	return version;
 }
 
+/* A commit advances the watermark just before it sends its invalidations. */
+void schema_version_refresh_caches(void)
+{
+	SchemaVersion version = schema_version_get();
+
+	if (version.applied >= version.changed &&
+		version.changed > pg_atomic_read_u64(&shared->announced))
+		InvalidateSystemCaches();
+	pg_read_barrier();
+	AcceptInvalidationMessages();
+}
+
 void schema_version_await(const SchemaVersion *coordinator)
 {
 	if (nodedb_watermark(PLACEMENT_DEFAULT) < coordinator->changed)
 		wait_watermark(PLACEMENT_DEFAULT, coordinator->changed, nodedb_commit_timeout);
-	AcceptInvalidationMessages();
+	schema_version_refresh_caches();
 }
 
 uint64 schema_version_is_behind(const SchemaVersion *coordinator)
@@ -173,6 +190,7 @@ void schema_version_will_replay(SchemaReach reach)
 
 void schema_version_settled(void)
 {
+	raise_index(&shared->announced, noted_index);
 	for (; replayed_reaches > 0; replayed_reaches--)
 	{
 		/* Roles change in the home database. */

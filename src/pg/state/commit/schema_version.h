@@ -27,6 +27,8 @@ extern void schema_version_note(uint64 index);
 
 /* For the coordinator, once it has locked the table. This reads only shared memory. */
 extern SchemaVersion schema_version_get(void);
+/* Make this process's catalog caches show the last schema change that the watermark covers. */
+extern void schema_version_refresh_caches(void);
 /* For the branch, before it looks up a name: waits for the coordinator's last schema change. */
 extern void schema_version_await(const SchemaVersion *coordinator);
 /*

@@ -1,0 +1,104 @@
+/*
+ * peer_names.c: checks the names that a transaction has sent to replicas (peer_names.h).
+ */
+#include "peer_names.h"
+
+#include "writeset_internal.h"
+
+#include "state/replica/replicas.h"
+#include "util/hash_table.h"
+#include "util/process_mode.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/pg_proc.h"
+#include "storage/proc.h"
+#include "utils/memutils.h"
+#include "utils/syscache.h"
+
+typedef struct SentName
+{
+	Oid catalog;
+	Oid object;
+	uint64 fingerprint;
+} SentName;
+
+void (*peer_names_resolved)(const NameCatalog *catalog, Oid object) = NULL;
+
+static HTAB *sent; /* a set of SentName, in TopTransactionContext */
+static LocalTransactionId sent_lxid = InvalidLocalTransactionId;
+/* This process's caches show the schema change at this index, and all names in `sent` held there. */
+static uint64 checked_index;
+
+/* A running query keeps a function's old definition too. */
+static uint64 fingerprint(const NameCatalog *catalog, HeapTuple row)
+{
+	Oid schema;
+	const char *name = value_objects_name(catalog, row, &schema);
+	uint64 version =
+		catalog->relation == ProcedureRelationId ? HeapTupleHeaderGetRawXmin(row->t_data) : 0;
+
+	return nd_checksum(name, strlen(name), version << 32 | schema);
+}
+
+static bool has_names(void)
+{
+	return sent_lxid == pg_lxid(MyProc) && sent_lxid != InvalidLocalTransactionId;
+}
+
+void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
+{
+	if (apply_active || peer_names_resolved != NULL || !replicas_are_partial())
+		return;
+	if (!has_names())
+	{
+		sent = hash_table_create("nodedb sent names", 8, sizeof(SentName), sizeof(SentName),
+								 TopTransactionContext);
+		sent_lxid = pg_lxid(MyProc);
+	}
+	(void) hash_search(sent, &(SentName){catalog->relation, object, fingerprint(catalog, row)},
+					   HASH_ENTER, NULL);
+}
+
+void peer_names_forget(void)
+{
+	sent_lxid = InvalidLocalTransactionId;
+}
+
+void peer_names_raise_changed(const NameCatalog *catalog)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+			 errmsg("could not serialize access due to a concurrent schema change"),
+			 errdetail("Another transaction has renamed, replaced or dropped the %s that this "
+					   "transaction uses on a remote table.",
+					   catalog->noun),
+			 errhint("Retry the transaction.")));
+}
+
+static void check_name(const SentName *name)
+{
+	const NameCatalog *catalog = value_objects_catalog(name->catalog);
+	HeapTuple row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(name->object));
+
+	if (!HeapTupleIsValid(row) || fingerprint(catalog, row) != name->fingerprint)
+		peer_names_raise_changed(catalog);
+	ReleaseSysCache(row);
+}
+
+void peer_names_check(const SchemaVersion *version)
+{
+	HASH_SEQ_STATUS scan;
+	const SentName *name;
+
+	/* The replica returns a request whose sender has not applied its last schema change. */
+	if (!has_names() || version->changed == checked_index || version->applied < version->changed ||
+		!IsTransactionState())
+		return;
+	schema_version_refresh_caches();
+	hash_seq_init(&scan, sent);
+	while ((name = hash_seq_search(&scan)) != NULL)
+		check_name(name);
+	checked_index = version->changed;
+}

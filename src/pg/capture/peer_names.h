@@ -1,0 +1,31 @@
+/*
+ * peer_names.h: makes sure that a name in a request to a replica means there what it means here.
+ *
+ * A query refers to functions, collations, enum labels and other objects by OID, and PostgreSQL locks
+ * none of them. Its requests carry their names. A replica serves a request only at the sender's schema
+ * change, so it would resolve a name that has since passed to another object.
+ *
+ * Invariants:
+ * 1. Every name that a transaction has encoded still holds at the schema change that a request of it
+ *    states. Otherwise the request fails with 40001.
+ * 2. The replica resolves no name whose object has changed after that (../scale/branch/serve.c).
+ */
+#ifndef NODEDB_PEER_NAMES_H
+#define NODEDB_PEER_NAMES_H
+
+#include "value_objects.h"
+
+#include "state/commit/schema_version.h"
+
+/* The name of this catalog row is being encoded for another node. */
+extern void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row);
+/* A request with this version is about to be sent. */
+extern void peer_names_check(const SchemaVersion *version);
+/* The transaction is about to change the schema itself. */
+extern void peer_names_forget(void);
+pg_noreturn extern void peer_names_raise_changed(const NameCatalog *catalog);
+
+/* In a branch: a request has named this object. */
+extern void (*peer_names_resolved)(const NameCatalog *catalog, Oid object);
+
+#endif
