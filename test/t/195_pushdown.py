@@ -132,6 +132,26 @@ def a_parallel_unsafe_function_runs_in_the_session(c):
 
 
 @test
+def a_prepared_aggregate_follows_its_transition_function(c):
+    function = "CREATE OR REPLACE FUNCTION step(int, int) RETURNS int IMMUTABLE STRICT LANGUAGE "
+    with connect(c) as session:
+        session.execute(f"""
+            {function} internal PARALLEL SAFE AS 'int4pl';
+            CREATE AGGREGATE total(int) (SFUNC = step, STYPE = int);
+            CREATE TABLE summed AS SELECT generate_series(1, 300) AS n""")
+        session.execute("SELECT nodedb.place_table('summed', 2); ANALYZE summed")
+        session.execute("PREPARE total AS SELECT total(n) FROM summed")
+
+        def runs_there():
+            return any(node["Node Type"] == "Aggregate"
+                       for one in fragments(session, "EXECUTE total") for node in nodes_of(one))
+
+        equal(runs_there(), True, "the aggregate runs on the replica")
+        session.execute(f"{function} plpgsql AS 'BEGIN RETURN $1 + $2; END'")
+        equal(runs_there(), False, "the aggregate runs on the replica")
+
+
+@test
 def a_statement_sees_its_own_changes_of_settings(c):
     scan = "SELECT id FROM customer WHERE id + 0 = current_setting('app.id')::int"
     for setter in "set_config('app.id', %s::text, true)", "choose(%s)":

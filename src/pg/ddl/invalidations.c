@@ -9,15 +9,21 @@
  *    its shards. With an outdated partition constraint, an UPDATE would leave a row in the wrong one.
  * 3. A change of an operator family invalidates all tables, because it can change which hash function
  *    computes their keys. An update of citext does that.
+ * 4. A change of an aggregate's support function invalidates the cached plans that call functions,
+ *    because it decides whether a replica may compute the aggregate (../scale/pushdown/portable.c).
  */
 #include "invalidations.h"
+
+#include "util/catalog_scan.h"
 
 #include "catalog/index.h"
 #include "catalog/partition.h"
 #include "catalog/pg_amop.h"
 #include "catalog/pg_amproc.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_proc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -44,6 +50,23 @@ static void invalidate_default_partition(Oid parent)
 		invalidate(lfirst_oid(cell));
 }
 
+static bool supports_aggregate(Oid function)
+{
+	SysScanDesc scan = catalog_scan_dependents(ProcedureRelationId, function);
+	bool found = false;
+	HeapTuple row;
+
+	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		const FormData_pg_depend *user = (Form_pg_depend) GETSTRUCT(row);
+
+		found = user->classid == ProcedureRelationId &&
+				SearchSysCacheExists1(AGGFNOID, ObjectIdGetDatum(user->objid));
+	}
+	catalog_scan_end(scan);
+	return found;
+}
+
 void invalidations_object_access(ObjectAccessType access, Oid catalog, Oid object, int subid,
 								 void *arg)
 {
@@ -51,6 +74,9 @@ void invalidations_object_access(ObjectAccessType access, Oid catalog, Oid objec
 		invalidate_default_partition(((ObjectAccessPostAlter *) arg)->auxiliary_id);
 	if (catalog == AccessMethodOperatorRelationId || catalog == AccessMethodProcedureRelationId)
 		CacheInvalidateRelcacheAll();
+	if ((access == OAT_POST_CREATE || access == OAT_POST_ALTER) && catalog == ProcedureRelationId &&
+		supports_aggregate(object))
+		CacheInvalidateCatalog(ProcedureRelationId);
 	if (catalog != RelationRelationId || subid != 0)
 		return;
 	if (access == OAT_POST_ALTER)
