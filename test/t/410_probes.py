@@ -204,6 +204,22 @@ def other_settings_and_schema_changes_match_a_plain_server(c):
 
 # ---- concurrent transactions ----
 
+@test
+def an_open_cursor_sees_the_earlier_rows_of_an_insert_that_fetches_from_it(c):
+    with c.connect(HERE) as session:
+        session.execute("""
+            CREATE TABLE seen (id int PRIMARY KEY, before text);
+            SELECT nodedb.place_table('seen', 2);
+            CREATE FUNCTION counted() RETURNS bigint LANGUAGE plpgsql AS
+                'BEGIN RETURN (SELECT count(*) FROM seen); EXCEPTION WHEN others THEN RAISE; END'""")
+        session.execute("""
+            BEGIN; DECLARE counts CURSOR FOR SELECT counted() FROM generate_series(1, 3);
+            INSERT INTO seen SELECT generate_series(1, 3),
+                substring(cursor_to_xml('counts', 1, false, true, '')::text, '<counted>(.*?)<');
+            COMMIT""")
+        equal(session.value("SELECT array_agg(before ORDER BY id) FROM seen"), "{0,1,2}")
+
+
 def with_bug(s, bug):
     return s.on(HERE, f"SET nodedb.debug_remote_bug = {bug}")
 

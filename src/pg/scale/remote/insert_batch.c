@@ -43,6 +43,7 @@
 #include "nodes/nodeFuncs.h"
 #include "parser/parsetree.h"
 #include "storage/lwlock.h"
+#include "tcop/pquery.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -489,6 +490,12 @@ static Batch *create_batch(const QueryDesc *query)
 	return batch;
 }
 
+/* It may have been opened before the batch, unlike the pinned portal of a function's loop. */
+static bool is_cursor(const QueryDesc *query)
+{
+	return ActivePortal != NULL && ActivePortal->queryDesc == query && !ActivePortal->portalPinned;
+}
+
 void insert_batch_executor_run(QueryDesc *query, const ExecutorCall *call)
 {
 	Batch *outer = current;
@@ -501,8 +508,8 @@ void insert_batch_executor_run(QueryDesc *query, const ExecutorCall *call)
 		executor_next(query, call);
 		return;
 	}
-	/* A function in C can run a query under a newer snapshot. */
-	if (outer != NULL && query->snapshot->curcid > outer->command)
+	/* A function in C can run a query under a newer snapshot. A cursor can call any function. */
+	if (outer != NULL && (query->snapshot->curcid > outer->command || is_cursor(query)))
 		disable_batch(outer);
 	PG_TRY();
 	{
