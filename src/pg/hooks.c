@@ -160,6 +160,8 @@ static ExecutorRow inner_executor_rows[] = {
 	{resharded_executor_start},
 	/* Confirms the transaction's reads before an error leaves. */
 	{NULL, read_deferred_executor_run, read_deferred_executor_finish},
+	/* Forgets the names that earlier statements have sent to replicas. */
+	{peer_names_executor_start},
 	/* Waits again if the started plan calls functions that read, and may run the rest twice. */
 	{read_executor_start, read_executor_run},
 	/* Sends the filters of a statement that changes rows to the nodes that store them. */

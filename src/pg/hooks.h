@@ -139,6 +139,7 @@ extern ExecutorHook foreign_executor_run;
 extern ExecutorHook foreign_key_query_executor_start;
 extern ExecutorHook insert_batch_executor_run;
 extern ExecutorHook insert_batch_executor_start;
+extern ExecutorHook peer_names_executor_start;
 extern ExecutorHook ordered_executor_finish;
 extern ExecutorHook ordered_executor_run;
 extern ExecutorHook parallel_applier_executor_start;

@@ -154,6 +154,23 @@ def a_running_statement_never_uses_the_new_owner_of_a_name(c):
 
 
 @test
+def names_that_no_running_statement_uses_cause_no_failure(c):
+    c.execute(1, """
+        CREATE TABLE refers (about regclass); CREATE TABLE unused ();
+        CREATE FUNCTION plus(int, int) RETURNS int IMMUTABLE STRICT PARALLEL SAFE
+            LANGUAGE internal AS 'int4pl'""")
+    query = "SELECT count(*) FROM t WHERE plus(n, 0) = 5"
+    with Sessions(c) as s:
+        t = s.on(1, "BEGIN; DO 'BEGIN DROP TABLE unused; PERFORM FROM t; END'; COMMIT")
+        t.run(f"BEGIN; DECLARE rows CURSOR FOR SELECT; {query}")
+        c.execute(2, "REVOKE EXECUTE ON FUNCTION plus FROM PUBLIC")
+        equal(t.run(query), [("1",)])
+        t.run("CLOSE rows")
+        c.execute(2, "DROP FUNCTION plus")
+        equal(t.run("SELECT count(*) FROM t WHERE n = 5"), [("1",)])
+
+
+@test
 def explain_shows_the_filter(c):
     query = "SELECT FROM t WHERE n < 9 AND is_odd(n) FOR UPDATE"
     for options, counts in ("", ""), (", ANALYZE, TIMING OFF", r" \(actual rows=8(.00)? loops=1\)"):

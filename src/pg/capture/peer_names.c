@@ -5,16 +5,20 @@
 
 #include "writeset_internal.h"
 
+#include "hooks.h"
 #include "state/replica/replicas.h"
 #include "util/hash_table.h"
 #include "util/process_mode.h"
+#include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/pg_proc.h"
 #include "storage/proc.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
+#include "utils/portal.h"
 #include "utils/syscache.h"
 
 typedef struct SentName
@@ -31,15 +35,26 @@ static LocalTransactionId sent_lxid = InvalidLocalTransactionId;
 /* This process's caches show the schema change at this index, and all names in `sent` held there. */
 static uint64 checked_index;
 
-/* A running query keeps a function's old definition too. */
+static uint64 hash_function_text(HeapTuple row, AttrNumber column, uint64 seed)
+{
+	bool is_null;
+	Datum stored = SysCacheGetAttr(PROCOID, row, column, &is_null);
+	const char *value = is_null ? "" : TextDatumGetCString(stored);
+
+	return nd_checksum(value, strlen(value), seed);
+}
+
 static uint64 fingerprint(const NameCatalog *catalog, HeapTuple row)
 {
 	Oid schema;
 	const char *name = value_objects_name(catalog, row, &schema);
-	uint64 version =
-		catalog->relation == ProcedureRelationId ? HeapTupleHeaderGetRawXmin(row->t_data) : 0;
+	uint64 hash = nd_checksum(name, strlen(name), schema);
 
-	return nd_checksum(name, strlen(name), version << 32 | schema);
+	if (catalog->relation != ProcedureRelationId)
+		return hash;
+	/* A running query keeps a function's old body too. */
+	hash = hash_function_text(row, Anum_pg_proc_prosrc, hash);
+	return hash_function_text(row, Anum_pg_proc_probin, hash);
 }
 
 static bool has_names(void)
@@ -63,7 +78,17 @@ void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
 
 void peer_names_forget(void)
 {
+	if (has_names())
+		hash_destroy(sent);
 	sent_lxid = InvalidLocalTransactionId;
+}
+
+/* An open cursor or a calling statement can still hold an encoded request. */
+void peer_names_executor_start(QueryDesc *query, const ExecutorCall *call)
+{
+	if (has_names() && !user_code_may_be_running() && ThereAreNoReadyPortals())
+		peer_names_forget();
+	executor_next(query, call);
 }
 
 void peer_names_raise_changed(const NameCatalog *catalog)

@@ -6,8 +6,9 @@
  * change, so it would resolve a name that has since passed to another object.
  *
  * Invariants:
- * 1. Every name that a transaction has encoded still holds at the schema change that a request of it
- *    states. Otherwise the request fails with 40001.
+ * 1. Every name that a running statement or an open cursor has encoded still holds at the schema
+ *    change that a request states. Otherwise the request fails with 40001. value_names.h protects the
+ *    names in changes that outlast their statement.
  * 2. The replica resolves no name whose object has changed after that (../scale/branch/serve.c).
  */
 #ifndef NODEDB_PEER_NAMES_H
@@ -21,7 +22,7 @@
 extern void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row);
 /* A request with this version is about to be sent. */
 extern void peer_names_check(const SchemaVersion *version);
-/* The transaction is about to change the schema itself. */
+/* The transaction changes the schema itself. */
 extern void peer_names_forget(void);
 pg_noreturn extern void peer_names_raise_changed(const NameCatalog *catalog);
 

@@ -28,10 +28,11 @@
 #include "lib/stringinfo.h"
 #include "nodes/pg_list.h"
 
-/* What a value is encoded for. The first three give the same bytes. */
+/* What a value is encoded for. The first four give the same bytes. */
 typedef enum ValueUse
 {
-	VALUE_FOR_PEER,	  /* a request, a reply or a digest, outside the log */
+	VALUE_FOR_PEER,	  /* a digest, a copy or a comparison, outside the log */
+	VALUE_FOR_BRANCH, /* a request or a reply, whose names must not change meanwhile (peer_names.h) */
 	VALUE_FOR_SEARCH, /* a log entry finds a row by it, so its names are certified (value_names.h) */
 	VALUE_FOR_ROW,	  /* a log entry stores it, so it is also refused if it cannot travel exactly */
 

@@ -191,7 +191,8 @@ static void put_dangling(ValueEncoder *encoder, const NameCatalog *catalog, Oid 
 static bool is_plain_number(ValueUse use, const NameCatalog *catalog, Oid object)
 {
 	/* A row of a remote table goes to its branch before it goes into the write set. */
-	bool may_store = use == VALUE_FOR_ROW || (use == VALUE_FOR_PEER && MyBackendType == B_BACKEND);
+	bool may_store = use == VALUE_FOR_ROW || ((use == VALUE_FOR_PEER || use == VALUE_FOR_BRANCH) &&
+											  MyBackendType == B_BACKEND);
 
 	if (catalog->relation != RelationRelationId || object < FirstNormalObjectId ||
 		nodedb_relid_is_distributed(object))
@@ -234,7 +235,7 @@ static void put_name(ValueEncoder *encoder, const NameCatalog *catalog, Oid obje
 	if (value_use_is_in_log(encoder->use) ||
 		(encoder->use == VALUE_FOR_KEY && IsolationIsSerializable() && MyBackendType == B_BACKEND))
 		value_names_use_object(catalog, object, row, encoder->use == VALUE_FOR_ROW);
-	if (encoder->use == VALUE_FOR_PEER && object >= FirstNormalObjectId)
+	if (encoder->use == VALUE_FOR_BRANCH && object >= FirstNormalObjectId)
 		peer_names_note(catalog, object, row);
 	if (catalog->schema_column != 0)
 		value_objects_put(encoder, REGNAMESPACEOID, schema);

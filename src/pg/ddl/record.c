@@ -151,6 +151,7 @@ static void
 append(StringInfo record)
 {
 	value_names_after_command();
+	peer_names_forget();
 	writeset_utility(record->data, record->len);
 	pfree(record->data);
 }

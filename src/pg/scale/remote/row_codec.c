@@ -178,7 +178,7 @@ static void put_value(StringInfo out, const ColumnFormat *column, Datum value)
 		}
 		value = PointerGetDatum(stored);
 	}
-	form = value_encode((ValueType *) &column->type, value, VALUE_FOR_PEER, (char *) &scratch,
+	form = value_encode((ValueType *) &column->type, value, VALUE_FOR_BRANCH, (char *) &scratch,
 						&data, &len);
 	put_bytes(out, form, data, len);
 }
