@@ -42,6 +42,7 @@
 #include "session/local_writers.h"
 #include "session/read.h"
 #include "session/session.h"
+#include "session/copy_order.h"
 #include "state/commit/schema_version.h"
 #include "stop_event.h"
 #include "state/member/node_properties.h"
@@ -221,6 +222,14 @@ void session_note_local_write(void)
 }
 
 void schema_version_refresh_caches(void)
+{
+}
+
+void copy_order_note_buffer(Relation rel)
+{
+}
+
+void copy_order_before_removal(Relation rel)
 {
 }
 

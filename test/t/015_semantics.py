@@ -152,7 +152,21 @@ def a_trigger_condition_can_free_the_key_of_a_later_row_of_a_copy(c):
 	for i in c:
 		c.execute(i, "VACUUM edition")  # so that new rows precede the old one
 	c.execute(1, "COPY edition FROM PROGRAM 'echo 1,new,5; echo 5,new,' (FORMAT csv)")
-	equal(seen(c, "SELECT string_agg(id || state, ' ' ORDER BY id) FROM edition"), "1new 5new")
+	rows = "SELECT string_agg(id || state, ' ' ORDER BY id) FROM edition"
+	equal(seen(c, rows), "1new 5new")
+	# The COPY has not seen this trigger when it begins. Its condition calls only built-in functions.
+	make(c, "DROP TRIGGER retire ON edition", "UPDATE edition SET state = 'old' WHERE id = 5")
+	copy = "COPY edition FROM PROGRAM 'echo 2,new,5; echo 5,newer,' (FORMAT csv)"
+	with c.connect(1) as migration, c.connect(1) as loader:
+		migration.execute("BEGIN; CREATE TRIGGER retire AFTER INSERT ON edition FOR EACH ROW"
+						  " WHEN (query_to_xml('SELECT retire(' || coalesce(NEW.replaces, 0) || ')', true, true, '') IS NULL) EXECUTE FUNCTION ignore()")
+		loader.execute("SET nodedb.statement_retries = 0")
+		loader.send(copy)
+		poll("the COPY to wait", lambda: c.value(1, "SELECT count(*) FROM pg_locks WHERE relation = 'edition'::regclass AND NOT granted") == "1")
+		migration.execute("COMMIT")
+		fails("40001", loader.result)
+		loader.execute(copy)
+	equal(seen(c, rows), "1new 2new 5newer")
 
 
 @test

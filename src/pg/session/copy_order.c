@@ -5,21 +5,57 @@
  * evaluates the conditions of its AFTER triggers. If such a condition frees the key of a later row,
  * the write set has the insertion before the deletion, and other nodes would find a duplicate.
  *
- * Invariant: no user code runs while the write set has a row whose unique keys are unchecked.
+ * Invariant: no row of a table is updated or deleted while the write set has one whose unique keys are
+ * unchecked. A COPY that has not seen the trigger in advance fails instead.
  */
 #include "copy_order.h"
 
 #include "scope.h"
 #include "util/catalog_scan.h"
+#include "util/copy_line.h"
 #include "util/user_code.h"
 
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
+#include "commands/copyfrom_internal.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/rel.h"
+
+typedef struct StoredBuffer
+{
+	const struct CopyFromStateData *copy; /* valid only while it has an error context */
+	Oid relid;
+} StoredBuffer;
+
+static StoredBuffer last_buffer; /* of the innermost COPY */
+
+void copy_order_note_buffer(Relation rel)
+{
+	last_buffer = (StoredBuffer){copy_line_calling_copy(), RelationGetRelid(rel)};
+}
+
+/* COPY marks its input line as invalid while it indexes a buffer. */
+void copy_order_before_removal(Relation rel)
+{
+	if (likely(last_buffer.relid != RelationGetRelid(rel)))
+		return;
+	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
+		 context = context->previous)
+		if (context->callback == CopyFromErrorCallback && context->arg == last_buffer.copy &&
+			!last_buffer.copy->line_buf_valid)
+			ereport(
+				ERROR,
+				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+				 errmsg("could not change table \"%s\" while COPY is indexing new rows in it",
+						RelationGetRelationName(rel)),
+				 errdetail("A trigger's condition or another expression has tried to update or "
+						   "delete a row."),
+				 errhint("Retry the COPY if the trigger is new. Otherwise, make the change in the "
+						 "trigger's function.")));
+}
 
 /* COPY buffers nothing if its WHERE clause is volatile. */
 void copy_order_store_singly(UtilityCall *call)
@@ -40,9 +76,10 @@ void copy_order_store_singly(UtilityCall *call)
 			: (Node *) makeBoolExpr(AND_EXPR, list_make2(copy->whereClause, always), -1);
 }
 
+/* Built-in functions that run queries or check domains are not immutable. */
 static bool may_write(Oid function, void *context)
 {
-	return function_may_read_session(function);
+	return func_volatile(function) != PROVOLATILE_IMMUTABLE || function_may_read_session(function);
 }
 
 static bool calls_writer(Node *node, void *context)
@@ -95,8 +132,22 @@ static bool needs_single_rows(const CopyStmt *copy)
 void copy_order_utility(UtilityCall *call)
 {
 	const Node *stmt = call->pstmt->utilityStmt;
+	StoredBuffer outer = last_buffer;
 
-	if (IsA(stmt, CopyStmt) && needs_single_rows((const CopyStmt *) stmt))
+	if (!IsA(stmt, CopyStmt))
+	{
+		utility_next(call);
+		return;
+	}
+	if (needs_single_rows((const CopyStmt *) stmt))
 		copy_order_store_singly(call);
-	utility_next(call);
+	PG_TRY();
+	{
+		utility_next(call);
+	}
+	PG_FINALLY();
+	{
+		last_buffer = outer;
+	}
+	PG_END_TRY();
 }

@@ -6,7 +6,14 @@
 
 #include "hooks.h"
 
+#include "utils/relcache.h"
+
 /* Replace the call's COPY statement with one that buffers no rows. */
 extern void copy_order_store_singly(UtilityCall *call);
+
+/* The table has just stored several rows at once. */
+extern void copy_order_note_buffer(Relation rel);
+/* Raise 40001 if a COPY has stored rows in the table that it has not indexed yet. */
+extern void copy_order_before_removal(Relation rel);
 
 #endif

@@ -19,6 +19,7 @@
 #include "ddl/extension_rows.h"
 #include "locks/rows.h"
 #include "scale/keys/keys.h"
+#include "session/copy_order.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "util/copy_line.h"
@@ -154,6 +155,8 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 		capture_insert(rel, slots[i]);
 	}
 	copy_lines_end(&lines);
+	if (captures && n_slots > 1)
+		copy_order_note_buffer(rel);
 }
 
 TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Snapshot snapshot, Snapshot crosscheck, bool wait,
@@ -162,6 +165,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 	bool		captures = tableam_captures(rel);
 	TM_Result	result;
 
+	copy_order_before_removal(rel);
 	if (captures)
 		row_locks_before_delete(rel, tid);
 	result = row_storage_of(rel)->tuple_delete(rel, tid, cid, snapshot, crosscheck, wait, tmfd, changing_part);
@@ -189,9 +193,11 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 {
 	bool		captures = captures_new_version(rel);
 	ItemPointerData old_tid = *otid;	/* the caller's pointer may be the slot's own, which heap moves to the new version */
-	List	   *new_values = captures ? row_locks_before_update(rel, otid, slot) : NIL;
+	List	   *new_values;
 	TM_Result	result;
 
+	copy_order_before_removal(rel);
+	new_values = captures ? row_locks_before_update(rel, otid, slot) : NIL;
 	result = row_storage_of(rel)->tuple_update(rel, otid, slot, cid, snapshot, crosscheck, wait, tmfd, lockmode, update_indexes);
 	if (captures)
 		row_locks_after_update(rel, result, new_values);

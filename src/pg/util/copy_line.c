@@ -20,7 +20,7 @@ typedef struct CopyBuffer
 } CopyBuffer;
 
 /* A function that COPY calls has an error context of its own. */
-static CopyFromState calling_copy(void)
+CopyFromState copy_line_calling_copy(void)
 {
 	const ErrorContextCallback *top = error_context_stack;
 
@@ -46,7 +46,7 @@ static CopyLines *current_lines(void)
 void copy_lines_begin(CopyLines *lines, TupleTableSlot **slots, int count, BulkInsertState state)
 {
 	const CopyBuffer *buffer = (const CopyBuffer *) slots;
-	CopyFromState copy = calling_copy();
+	CopyFromState copy = copy_line_calling_copy();
 
 	*lines = (CopyLines){{error_context_stack, set_line, lines}, .count = count, .row = -1};
 	if (copy == NULL || copy->line_buf_valid || buffer->state != state || buffer->count != count)
@@ -71,7 +71,7 @@ void copy_lines_select(int row)
 uint64 copy_line_current(void)
 {
 	const CopyLines *lines = current_lines();
-	CopyFromState copy = calling_copy();
+	CopyFromState copy = copy_line_calling_copy();
 
 	if (lines != NULL)
 		return lines->row >= 0 ? lines->numbers[lines->row] : 0;

@@ -11,6 +11,7 @@
 #include "compat.h"
 
 #include "access/heapam.h"
+#include "commands/copy.h"
 
 typedef struct CopyLines
 {
@@ -26,6 +27,9 @@ extern void copy_lines_begin(CopyLines *lines, TupleTableSlot **slots, int count
 extern void copy_lines_end(const CopyLines *lines);
 /* In between, make errors name the line of this row. Otherwise this does nothing. */
 extern void copy_lines_select(int row);
+
+/* The COPY FROM that is calling the table directly, or NULL. */
+extern CopyFromState copy_line_calling_copy(void);
 
 /* The line of the row that COPY is storing, or 0 if another statement is storing a row. */
 extern uint64 copy_line_current(void);
