@@ -391,6 +391,25 @@ def no_writer_is_open_while_its_type_gets_another_hash_function(c):
 
 
 @test
+def no_writer_is_open_while_a_custom_equality_gets_another_hash_function(c):
+    c.execute(1, """
+        CREATE OPERATOR === (FUNCTION = int2eq, LEFTARG = smallint, RIGHTARG = smallint);
+        CREATE OPERATOR CLASS same_tree FOR TYPE smallint USING btree AS OPERATOR 1 <,
+            OPERATOR 2 <=, OPERATOR 3 ===, OPERATOR 4 >=, OPERATOR 5 >,
+            FUNCTION 1 btint2cmp(smallint, smallint);
+        CREATE OPERATOR CLASS same_hash FOR TYPE smallint USING hash
+            AS OPERATOR 1 ===, FUNCTION 1 hashint2(smallint);
+        CREATE TABLE custom (id int PRIMARY KEY, n smallint);
+        CREATE UNIQUE INDEX ON custom (n same_tree)""")
+    with Sessions(c) as s:
+        writer, admin = s.on(1, "BEGIN; INSERT INTO custom VALUES (1, 1)"), s.on(2)
+        admin.wait_for(writer, "ALTER OPERATOR FAMILY same_hash USING hash"
+                               " ADD FUNCTION 2 hashint2extended(smallint, bigint)")
+        writer.run("COMMIT")
+        equal(admin.outcome(), "ok")
+
+
+@test
 def operator_classes_that_change_no_key_wait_for_no_writer(c):
     make_counters(c, "unaffected")
     with Sessions(c) as s:

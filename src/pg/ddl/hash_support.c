@@ -36,24 +36,51 @@ static void *read_form(Oid catalog, Oid index, Oid object)
 	return GETSTRUCT(row);
 }
 
-/* Returns InvalidOid unless the object is a member of a hash operator family. */
-static Oid find_hashed_type(Oid catalog, Oid object)
+typedef struct Member
+{
+	Oid family;
+	Oid type; /* InvalidOid unless the object is a member of a hash operator family */
+} Member;
+
+static Member find_member(Oid catalog, Oid object)
 {
 	if (catalog == AccessMethodOperatorRelationId)
 	{
 		Form_pg_amop member = read_form(catalog, AccessMethodOperatorOidIndexId, object);
 
-		return member->amopmethod == HASH_AM_OID ? member->amoplefttype : InvalidOid;
+		if (member->amopmethod == HASH_AM_OID)
+			return (Member){member->amopfamily, member->amoplefttype};
 	}
-	if (catalog == AccessMethodProcedureRelationId)
+	else if (catalog == AccessMethodProcedureRelationId)
 	{
-		Form_pg_amproc function = read_form(catalog, AccessMethodProcedureOidIndexId, object);
+		Form_pg_amproc member = read_form(catalog, AccessMethodProcedureOidIndexId, object);
 		Form_pg_opfamily family =
-			read_form(OperatorFamilyRelationId, OpfamilyOidIndexId, function->amprocfamily);
+			read_form(OperatorFamilyRelationId, OpfamilyOidIndexId, member->amprocfamily);
 
-		return family->opfmethod == HASH_AM_OID ? function->amproclefttype : InvalidOid;
+		if (family->opfmethod == HASH_AM_OID)
+			return (Member){member->amprocfamily, member->amproclefttype};
 	}
-	return InvalidOid;
+	return (Member){InvalidOid, InvalidOid};
+}
+
+/* The hash function is chosen by an index's equality operator, which need not be the type's own. */
+static bool has_user_operator(Member member)
+{
+	SysScanDesc scan =
+		catalog_scan_latest(AccessMethodOperatorRelationId, AccessMethodStrategyIndexId,
+							Anum_pg_amop_amopfamily, member.family);
+	bool found = false;
+	HeapTuple row;
+
+	while (!found && HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		const FormData_pg_amop *form = (Form_pg_amop) GETSTRUCT(row);
+
+		found = form->amoplefttype == member.type && form->amoprighttype == member.type &&
+				form->amopopr >= FirstNormalObjectId;
+	}
+	catalog_scan_end(scan);
+	return found;
 }
 
 /* A built-in family is found first, and cannot be changed. */
@@ -79,11 +106,12 @@ static bool holds_changed_type(Oid type)
 
 void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object)
 {
+	Member member = find_member(catalog, object);
 	ListCell *cell;
 
-	changed_type = find_hashed_type(catalog, object);
-	if (!OidIsValid(changed_type) || has_built_in_hash(changed_type))
+	if (!OidIsValid(member.type) || (has_built_in_hash(member.type) && !has_user_operator(member)))
 		return;
+	changed_type = member.type;
 	foreach (cell, ddl_tables_with_column(holds_changed_type, COLUMNS_OF_INDEXES))
 		ddl_lock_touched(command, RelationRelationId, lfirst_oid(cell));
 }
