@@ -19,6 +19,7 @@
  *             remote-speculative a branch has a row of INSERT ... ON CONFLICT, which is checked and not confirmed
  *             dirty-fetch        a search for a conflict has read an index entry, but not its row; also in a branch
  *             remote-duplicate   a branch has reported a possible duplicate, which is not confirmed yet
+ *             remote-received    a branch's reply has arrived, and is not decoded yet
  *             remote-replied     one of several requests to branches is answered, and that branch's next one is not sent
  *             branches-released  the bases of remote groups are known, and the branches roll back
  *             gathered-drop      a schema change that commits is about to drop the remote rows that it has gathered

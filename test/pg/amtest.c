@@ -233,6 +233,11 @@ void copy_order_before_removal(Relation rel)
 {
 }
 
+uint64 schema_version_is_behind(const SchemaVersion *coordinator)
+{
+	return 0;
+}
+
 char *nodedb_stop_at = "";
 
 void stop_event_wait(const char *name)

@@ -6,10 +6,10 @@ the expected results. 196_queries.py also generates such statements.
 """
 import re
 
-from harness import Error, equal, fixture, main, setup, test
+from harness import Error, equal, fixture, main, poll, setup, test
 from lock_sessions import Sessions
 import replicas
-from scenario import metric
+from scenario import metric, release, stopped
 import untidy
 
 setup(nodes=2, factor=1, init_options="data_groups => 2")
@@ -151,6 +151,29 @@ def a_running_statement_never_uses_the_new_owner_of_a_name(c):
                 result = t.outcome()
                 if result != "40001" or "unrelated" in change:
                     equal((result, t.connection.affected), ("ok", 9), f"{statement}: {change}")
+
+
+@test
+def a_reply_never_names_the_new_owner_of_a_name(c):
+    c.execute(1, """
+        CREATE TABLE first (); CREATE TABLE second ();
+        CREATE TABLE pointer (id int PRIMARY KEY, target regclass);
+        SELECT nodedb.place_table('pointer', 2)""")
+    c.execute(1, "INSERT INTO pointer VALUES (1, 'first')")
+    first = c.value(1, "SELECT 'first'::regclass::oid")
+    with Sessions(c) as s:
+        admin = s.on(2, "BEGIN")
+        t = s.on(1, "BEGIN; SET nodedb.stop_at = 'remote-received'")
+        t.connection.send("SELECT target::oid FROM pointer WHERE id = 1")
+        stopped(c, 1, "remote-received")
+        admin.run("""ALTER TABLE first RENAME TO third; ALTER TABLE second RENAME TO first;
+                     ALTER TABLE third RENAME TO second; COMMIT""")
+        poll("the query",
+             lambda: release(c, 1, "remote-received") == 0 and not t.connection.waiting())
+        try:
+            equal(t.result(), [(first,)])
+        except Error as error:
+            equal(error.sqlstate, "40001")
 
 
 @test

@@ -3,6 +3,7 @@
  */
 #include "peer_names.h"
 
+#include "value_names.h"
 #include "writeset_internal.h"
 
 #include "hooks.h"
@@ -19,6 +20,7 @@
 #include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/portal.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 typedef struct SentName
@@ -28,12 +30,14 @@ typedef struct SentName
 	uint64 fingerprint;
 } SentName;
 
-void (*peer_names_resolved)(const NameCatalog *catalog, Oid object) = NULL;
-
 static HTAB *sent; /* a set of SentName, in TopTransactionContext */
 static LocalTransactionId sent_lxid = InvalidLocalTransactionId;
 /* This process's caches show the schema change at this index, and all names in `sent` held there. */
 static uint64 checked_index;
+/* Of the first request since the names were forgotten. In a branch, of the current request. */
+static SchemaVersion agreed;
+static LocalTransactionId agreed_lxid = InvalidLocalTransactionId;
+static bool is_branch;
 
 static uint64 hash_function_text(HeapTuple row, AttrNumber column, uint64 seed)
 {
@@ -64,7 +68,9 @@ static bool has_names(void)
 
 void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
-	if (apply_active || peer_names_resolved != NULL || !replicas_are_partial())
+	if (is_branch)
+		peer_names_check_object(catalog, object);
+	if (is_branch || apply_active || !replicas_are_partial())
 		return;
 	if (!has_names())
 	{
@@ -80,13 +86,14 @@ void peer_names_forget(void)
 {
 	if (has_names())
 		hash_destroy(sent);
-	sent_lxid = InvalidLocalTransactionId;
+	sent_lxid = agreed_lxid = InvalidLocalTransactionId;
 }
 
 /* An open cursor or a calling statement can still hold an encoded request. */
 void peer_names_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	if (has_names() && !user_code_may_be_running() && ThereAreNoReadyPortals())
+	if ((has_names() || agreed_lxid == pg_lxid(MyProc)) && !is_branch &&
+		!user_code_may_be_running() && ThereAreNoReadyPortals())
 		peer_names_forget();
 	executor_next(query, call);
 }
@@ -112,18 +119,58 @@ static void check_name(const SentName *name)
 	ReleaseSysCache(row);
 }
 
-void peer_names_check(const SchemaVersion *version)
+static void check_sent_names(void)
 {
 	HASH_SEQ_STATUS scan;
 	const SentName *name;
 
-	/* The replica returns a request whose sender has not applied its last schema change. */
-	if (!has_names() || version->changed == checked_index || version->applied < version->changed ||
-		!IsTransactionState())
-		return;
-	schema_version_refresh_caches();
 	hash_seq_init(&scan, sent);
 	while ((name = hash_seq_search(&scan)) != NULL)
 		check_name(name);
+}
+
+void peer_names_check(const SchemaVersion *version)
+{
+	if (agreed_lxid != pg_lxid(MyProc))
+	{
+		agreed = *version;
+		agreed_lxid = pg_lxid(MyProc);
+	}
+	/* The replica returns a request whose sender has not applied its last schema change. */
+	if (version->changed == checked_index || version->applied < version->changed ||
+		!IsTransactionState())
+		return;
+	schema_version_refresh_caches(); /* also for the names in the reply */
+	if (has_names())
+		check_sent_names();
 	checked_index = version->changed;
+}
+
+void peer_names_serve(const SchemaVersion *version)
+{
+	is_branch = true;
+	agreed = *version;
+	agreed_lxid = pg_lxid(MyProc);
+}
+
+/* The active snapshot is not newer than the agreed version, so it shows the name from before. */
+void peer_names_check_object(const NameCatalog *catalog, Oid object)
+{
+	HeapTuple row;
+	TransactionId writer;
+	bool has_changed;
+
+	if (agreed_lxid != pg_lxid(MyProc) || apply_active || !OidIsValid(object) ||
+		!ActiveSnapshotSet() || schema_version_is_behind(&agreed) == 0)
+		return;
+	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
+	if (!HeapTupleIsValid(row))
+		peer_names_raise_changed(catalog);
+	writer = HeapTupleHeaderGetXmin(row->t_data);
+	has_changed = !TransactionIdIsCurrentTransactionId(writer) &&
+				  XidInMVCCSnapshot(writer, GetActiveSnapshot()) &&
+				  value_names_differ_under(catalog, object, row, GetActiveSnapshot());
+	ReleaseSysCache(row);
+	if (has_changed)
+		peer_names_raise_changed(catalog);
 }

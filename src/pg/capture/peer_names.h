@@ -9,7 +9,7 @@
  * 1. Every name that a running statement or an open cursor has encoded still holds at the schema
  *    change that a request states. Otherwise the request fails with 40001. value_names.h protects the
  *    names in changes that outlast their statement.
- * 2. The replica resolves no name whose object has changed after that (../scale/branch/serve.c).
+ * 2. Neither node resolves a name that has changed after that, and the replica sends none.
  */
 #ifndef NODEDB_PEER_NAMES_H
 #define NODEDB_PEER_NAMES_H
@@ -26,7 +26,9 @@ extern void peer_names_check(const SchemaVersion *version);
 extern void peer_names_forget(void);
 pg_noreturn extern void peer_names_raise_changed(const NameCatalog *catalog);
 
-/* In a branch: a request has named this object. */
-extern void (*peer_names_resolved)(const NameCatalog *catalog, Oid object);
+/* This process is a branch, and begins to serve a request with this version. */
+extern void peer_names_serve(const SchemaVersion *version);
+/* A name has been resolved to this object, perhaps one in a request or a reply. */
+extern void peer_names_check_object(const NameCatalog *catalog, Oid object);
 
 #endif

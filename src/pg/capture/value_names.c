@@ -24,6 +24,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
+#include "access/xact.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
@@ -65,6 +66,7 @@ typedef struct Use
 	uint64 key; /* 0 until it is taken */
 	NameData name;
 	bool is_replicated;	 /* value_names_require_replicated() has accepted the object */
+	bool is_read;		 /* a SERIALIZABLE read may have used it, which no rollback undoes */
 	bool within_command; /* the value follows the record of a command that was still running */
 	SubTransactionId used_in;
 	SubTransactionId settled_in; /* valid once a later command has made checks unnecessary */
@@ -214,13 +216,21 @@ void value_names_at_subxact(SubXactEvent event, SubTransactionId mine)
 	while (writer.settled_count > 0 &&
 		   ((Use *) list_nth(writer.uses, writer.settled_count - 1))->settled_in >= mine)
 		writer.settled_count--;
-	while (writer.uses != NIL && ((Use *) llast(writer.uses))->used_in >= mine)
+	for (int i = list_length(writer.uses) - 1; i >= 0; i--)
 	{
+		Use *use = list_nth(writer.uses, i);
+
+		if (use->used_in < mine)
+			break;
+		if (use->is_read)
+		{
+			use->used_in = mine - 1;
+			continue;
+		}
 		if (writer.latest != NULL)
-			(void) hash_search(writer.latest, &((Use *) llast(writer.uses))->subject, HASH_REMOVE,
-							   NULL);
-		pfree(llast(writer.uses));
-		writer.uses = list_delete_last(writer.uses);
+			(void) hash_search(writer.latest, &use->subject, HASH_REMOVE, NULL);
+		writer.uses = list_delete_nth_cell(writer.uses, i);
+		pfree(use);
 	}
 }
 
@@ -307,6 +317,20 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 		value_names_require_replicated(catalog->relation, object);
 		use->is_replicated = true;
 	}
+}
+
+/* The transaction's own version of an object may vanish with a rollback, and no other can change it. */
+void value_names_read_object(const NameCatalog *catalog, Oid object, HeapTuple row)
+{
+	use_object(catalog, object, row)->is_read |=
+		!TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+}
+
+bool value_names_differ_under(const NameCatalog *catalog, Oid object, HeapTuple row,
+							  Snapshot snapshot)
+{
+	return read_object(catalog, object, snapshot).fingerprint !=
+		   define_object(catalog, row).fingerprint;
 }
 
 void value_names_use_row_type(TupleDesc desc)
@@ -436,8 +460,7 @@ void value_names_watch_resolved(void)
 
 void value_names_note_resolved(const NameCatalog *catalog, Oid object, const char *name, Oid schema)
 {
-	if (peer_names_resolved != NULL)
-		peer_names_resolved(catalog, object);
+	peer_names_check_object(catalog, object);
 	if (!is_watching())
 		return;
 	if (reader.objects == NULL)

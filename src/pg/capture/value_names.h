@@ -20,6 +20,7 @@
 #include "value_objects.h"
 
 #include "access/tupdesc.h"
+#include "utils/snapshot.h"
 
 /* ---- the transaction that writes values ---- */
 
@@ -29,6 +30,11 @@ extern void (*value_names_require_replicated)(Oid catalog, Oid object);
 /* A value in the write set names the object of this catalog row. `is_stored`: in a new row. */
 extern void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple row,
 								   bool is_stored);
+/* A key of a SERIALIZABLE transaction contains that name. Later writers must have the same key. */
+extern void value_names_read_object(const NameCatalog *catalog, Oid object, HeapTuple row);
+/* Whether the object had another name than in this row, or none, under the snapshot. */
+extern bool value_names_differ_under(const NameCatalog *catalog, Oid object, HeapTuple row,
+									 Snapshot snapshot);
 /* A value in the write set has the fields of this composite type. */
 extern void value_names_use_row_type(TupleDesc desc);
 

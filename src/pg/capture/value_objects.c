@@ -231,12 +231,13 @@ static void put_name(ValueEncoder *encoder, const NameCatalog *catalog, Oid obje
 	Oid schema;
 	const char *name = value_objects_name(catalog, row, &schema);
 
-	/* The key of a read must be the one that later writers of the value have. */
-	if (value_use_is_in_log(encoder->use) ||
-		(encoder->use == VALUE_FOR_KEY && IsolationIsSerializable() && MyBackendType == B_BACKEND))
+	if (value_use_is_in_log(encoder->use))
 		value_names_use_object(catalog, object, row, encoder->use == VALUE_FOR_ROW);
-	if (encoder->use == VALUE_FOR_BRANCH && object >= FirstNormalObjectId)
+	else if (encoder->use == VALUE_FOR_BRANCH)
 		peer_names_note(catalog, object, row);
+	else if (encoder->use == VALUE_FOR_KEY && IsolationIsSerializable() &&
+			 MyBackendType == B_BACKEND)
+		value_names_read_object(catalog, object, row);
 	if (catalog->schema_column != 0)
 		value_objects_put(encoder, REGNAMESPACEOID, schema);
 	value_codec__put_string(encoder, name);

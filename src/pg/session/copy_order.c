@@ -4,6 +4,7 @@
  * COPY gives the table a whole buffer, which enters the write set at once. It then indexes each row and
  * evaluates the conditions of its AFTER triggers. If such a condition frees the key of a later row,
  * the write set has the insertion before the deletion, and other nodes would find a duplicate.
+ * Without the buffer, a condition sees no later rows, as in an INSERT.
  *
  * Invariant: no row of a table is updated or deleted while the write set has one whose unique keys are
  * unchecked. A COPY that has not seen the trigger in advance fails instead.

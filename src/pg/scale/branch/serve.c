@@ -30,7 +30,6 @@
 #include "state/worker/worker_session.h"
 #include "wait.h"
 
-#include "access/htup_details.h"
 #include "access/xact.h"
 #include "catalog/pg_authid.h"
 #include "libpq/pqformat.h"
@@ -39,7 +38,6 @@
 #include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
 
 static void serve_nothing(StringInfo request, StringInfo reply);
 
@@ -135,24 +133,6 @@ bool branch_can_serve(Relation rel)
 			 (replicas_table_is_remote(rel) || is_damaged(rel) || damage_tables_are_discarded()))
 		status = REMOTE_NOT_HERE;
 	return status == REMOTE_OK;
-}
-
-/* A schema change can commit after branch_can_serve() has passed (capture/peer_names.h). */
-static void check_resolved_name(const NameCatalog *catalog, Oid object)
-{
-	HeapTuple row;
-	TransactionId writer;
-
-	if (!ActiveSnapshotSet() || schema_version_is_behind(&branch_request.schema) == 0)
-		return;
-	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
-	if (!HeapTupleIsValid(row))
-		peer_names_raise_changed(catalog);
-	writer = HeapTupleHeaderGetXmin(row->t_data);
-	ReleaseSysCache(row);
-	if (!TransactionIdIsCurrentTransactionId(writer) &&
-		XidInMVCCSnapshot(writer, GetActiveSnapshot()))
-		peer_names_raise_changed(catalog);
 }
 
 void branch_decline(void)
@@ -252,7 +232,7 @@ static void serve_request(StringInfo request, StringInfo reply)
 	DeadlockTimeout = branch_request.deadlock_timeout_ms;
 	lock_waiting_note_timeout();
 	session_check_doomed();
-	peer_names_resolved = check_resolved_name;
+	peer_names_serve(&branch_request.schema);
 	schema_version_await(&branch_request.schema);
 	if (group != 0 && (group > placement_groups() || replicas_group_is_remote(group)))
 	{

@@ -50,12 +50,6 @@ static bool put_object(StringInfo out, Oid catalog, Oid object)
 	return true;
 }
 
-static void note_resolved(Oid catalog, Oid object)
-{
-	if (peer_names_resolved != NULL && OidIsValid(object))
-		peer_names_resolved(value_objects_catalog(catalog), object);
-}
-
 /* Returns false, with *object set, for a built-in object. */
 static bool get_name(StringInfo in, Oid *object, Datum *schema, Datum *name)
 {
@@ -63,7 +57,7 @@ static bool get_name(StringInfo in, Oid *object, Datum *schema, Datum *name)
 	if (*object < FirstUnpinnedObjectId)
 		return false;
 	*schema = ObjectIdGetDatum(get_namespace_oid(pq_getmsgrawstring(in), true));
-	note_resolved(NamespaceRelationId, DatumGetObjectId(*schema));
+	peer_names_check_object(value_objects_catalog(NamespaceRelationId), DatumGetObjectId(*schema));
 	*name = CStringGetDatum(pq_getmsgrawstring(in));
 	return true;
 }
@@ -72,7 +66,7 @@ static Oid require_object(Oid object, Oid catalog, Datum name, char **missing)
 {
 	const char *kind = value_objects_catalog(catalog)->noun;
 
-	note_resolved(catalog, object);
+	peer_names_check_object(value_objects_catalog(catalog), object);
 	if (!OidIsValid(object) && missing != NULL)
 		*missing = psprintf("%s \"%s\"", kind, DatumGetCString(name));
 	else if (!OidIsValid(object))

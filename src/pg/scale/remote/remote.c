@@ -347,6 +347,7 @@ static StringInfo await_answer(Branch *branch, RemoteHeader *header, const Strin
 
 		if (reply == NULL)
 			return NULL;
+		STOP_EVENT("remote-received");
 		status = (RemoteStatus) pq_getmsgbyte(reply);
 		*base = read_watermarks(branch, reply);
 		if (status == REMOTE_ERROR)
