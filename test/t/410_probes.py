@@ -211,7 +211,8 @@ def an_open_cursor_sees_the_earlier_rows_of_an_insert_that_fetches_from_it(c):
             CREATE TABLE seen (id int PRIMARY KEY, before text);
             SELECT nodedb.place_table('seen', 2);
             CREATE FUNCTION counted() RETURNS bigint LANGUAGE plpgsql AS
-                'BEGIN RETURN (SELECT count(*) FROM seen); EXCEPTION WHEN others THEN RAISE; END'""")
+                'BEGIN RETURN (SELECT count(*) FROM seen); EXCEPTION WHEN others THEN RAISE; END'
+            """)
         session.execute("""
             BEGIN; DECLARE counts CURSOR FOR SELECT counted() FROM generate_series(1, 3);
             INSERT INTO seen SELECT generate_series(1, 3),
