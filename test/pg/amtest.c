@@ -225,7 +225,7 @@ void schema_version_refresh_caches(void)
 {
 }
 
-void copy_order_note_buffer(Relation rel)
+void copy_order_note_buffer(Relation rel, const CopyLines *lines)
 {
 }
 

@@ -170,6 +170,18 @@ def a_trigger_condition_can_free_the_key_of_a_later_row_of_a_copy(c):
 
 
 @test
+def a_binary_copy_can_change_the_rows_that_it_has_indexed(c):
+	make(c, "CREATE TABLE entry (id int, kind int, n int) PARTITION BY LIST (kind)",
+		 "CREATE TABLE entry_new PARTITION OF entry FOR VALUES IN (1)", "CREATE TABLE entry_fix PARTITION OF entry FOR VALUES IN (2)",
+		 "CREATE FUNCTION correct() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE entry_new SET n = n + NEW.n WHERE id = NEW.id; RETURN NULL; END'",
+		 "CREATE TRIGGER correct BEFORE INSERT ON entry_fix FOR EACH ROW EXECUTE FUNCTION correct()")
+	path = c.value(1, "SHOW data_directory") + "/entries"
+	c.execute(1, "COPY (VALUES (1, 1, 10), (2, 1, 20), (1, 2, 5)) TO '%s' (FORMAT binary)" % path)
+	c.execute(1, "COPY entry FROM '%s' (FORMAT binary)" % path)
+	equal(seen(c, "SELECT array_agg(n ORDER BY id) FROM entry"), "{15,20}")
+
+
+@test
 def functions_in_indexes_run_as_the_owner(c):
 	"""The owner of a table writes them; appliers, and who refreshes his views, are superusers. Here the function fails for those."""
 	make(c, "CREATE ROLE mallory", "CREATE SCHEMA den AUTHORIZATION mallory")

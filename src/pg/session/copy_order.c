@@ -29,16 +29,18 @@ typedef struct StoredBuffer
 {
 	const struct CopyFromStateData *copy; /* valid only while it has an error context */
 	Oid relid;
+	uint64 last_line; /* 0 if it is unknown */
 } StoredBuffer;
 
 static StoredBuffer last_buffer; /* of the innermost COPY */
 
-void copy_order_note_buffer(Relation rel)
+void copy_order_note_buffer(Relation rel, const CopyLines *lines)
 {
-	last_buffer = (StoredBuffer){copy_line_calling_copy(), RelationGetRelid(rel)};
+	last_buffer = (StoredBuffer){copy_line_calling_copy(), RelationGetRelid(rel),
+								 lines->numbers != NULL ? lines->numbers[lines->count - 1] : 0};
 }
 
-/* COPY marks its input line as invalid while it indexes a buffer. */
+/* While COPY indexes a buffer, its current line is that of the row which it has just indexed. */
 void copy_order_before_removal(Relation rel)
 {
 	if (likely(last_buffer.relid != RelationGetRelid(rel)))
@@ -46,7 +48,7 @@ void copy_order_before_removal(Relation rel)
 	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
 		 context = context->previous)
 		if (context->callback == CopyFromErrorCallback && context->arg == last_buffer.copy &&
-			!last_buffer.copy->line_buf_valid)
+			last_buffer.copy->cur_lineno < last_buffer.last_line)
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),

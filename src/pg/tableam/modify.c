@@ -155,8 +155,8 @@ void tableam_multi_insert(Relation rel, TupleTableSlot **slots, int n_slots, Com
 		capture_insert(rel, slots[i]);
 	}
 	copy_lines_end(&lines);
-	if (captures && n_slots > 1)
-		copy_order_note_buffer(rel);
+	if (captures && n_slots > 0)
+		copy_order_note_buffer(rel, &lines);
 }
 
 TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Snapshot snapshot, Snapshot crosscheck, bool wait,

@@ -1,7 +1,7 @@
 /*
  * copy_line.c: which line of COPY FROM a row has come from (copy_line.h).
  *
- * Invariant: line numbers are only reported. No row's fate depends on them.
+ * Invariant: no row's place or value depends on a line number.
  */
 #include "copy_line.h"
 
