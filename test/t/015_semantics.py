@@ -155,7 +155,11 @@ def a_trigger_condition_can_free_the_key_of_a_later_row_of_a_copy(c):
 	rows = "SELECT string_agg(id || state, ' ' ORDER BY id) FROM edition"
 	equal(seen(c, rows), "1new 5new")
 	# The COPY has not seen this trigger when it begins. Its condition calls only built-in functions.
-	make(c, "DROP TRIGGER retire ON edition", "UPDATE edition SET state = 'old' WHERE id = 5")
+	# A second COPY then makes the change.
+	make(c, "DROP TRIGGER retire ON edition", "UPDATE edition SET state = 'old' WHERE id = 5", "CREATE TABLE request (id int)",
+		 "CREATE FUNCTION serve() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM edition WHERE id = NEW.id AND state = 'old'; RETURN NULL; END $$",
+		 "CREATE TRIGGER serve AFTER INSERT ON request FOR EACH ROW EXECUTE FUNCTION serve()",
+		 "CREATE OR REPLACE FUNCTION retire(old int) RETURNS boolean LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('COPY request FROM PROGRAM %L', 'echo ' || old); RETURN false; END $$")
 	copy = "COPY edition FROM PROGRAM 'echo 2,new,5; echo 5,newer,' (FORMAT csv)"
 	with c.connect(1) as migration, c.connect(1) as loader:
 		migration.execute("BEGIN; CREATE TRIGGER retire AFTER INSERT ON edition FOR EACH ROW"

@@ -29,26 +29,33 @@ typedef struct StoredBuffer
 {
 	const struct CopyFromStateData *copy; /* valid only while it has an error context */
 	Oid relid;
-	uint64 last_line; /* 0 if it is unknown */
+	uint64 last_line;				  /* 0 if it is unknown */
+	const struct StoredBuffer *outer; /* that of the COPY whose user code runs this one */
 } StoredBuffer;
 
 static StoredBuffer last_buffer; /* of the innermost COPY */
 
 void copy_order_note_buffer(Relation rel, const CopyLines *lines)
 {
-	last_buffer = (StoredBuffer){copy_line_calling_copy(), RelationGetRelid(rel),
-								 lines->numbers != NULL ? lines->numbers[lines->count - 1] : 0};
+	last_buffer.copy = copy_line_calling_copy();
+	last_buffer.relid = RelationGetRelid(rel);
+	last_buffer.last_line = lines->numbers != NULL ? lines->numbers[lines->count - 1] : 0;
 }
 
 /* While COPY indexes a buffer, its current line is that of the row which it has just indexed. */
-void copy_order_before_removal(Relation rel)
+static bool is_being_indexed(const StoredBuffer *buffer)
 {
-	if (likely(last_buffer.relid != RelationGetRelid(rel)))
-		return;
 	for (const ErrorContextCallback *context = error_context_stack; context != NULL;
 		 context = context->previous)
-		if (context->callback == CopyFromErrorCallback && context->arg == last_buffer.copy &&
-			last_buffer.copy->cur_lineno < last_buffer.last_line)
+		if (context->callback == CopyFromErrorCallback && context->arg == buffer->copy)
+			return buffer->copy->cur_lineno < buffer->last_line;
+	return false;
+}
+
+void copy_order_before_removal(Relation rel)
+{
+	for (const StoredBuffer *buffer = &last_buffer; buffer != NULL; buffer = buffer->outer)
+		if (buffer->relid == RelationGetRelid(rel) && is_being_indexed(buffer))
 			ereport(
 				ERROR,
 				(errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
@@ -144,6 +151,7 @@ void copy_order_utility(UtilityCall *call)
 	}
 	if (needs_single_rows((const CopyStmt *) stmt))
 		copy_order_store_singly(call);
+	last_buffer = (StoredBuffer){.outer = &outer};
 	PG_TRY();
 	{
 		utility_next(call);
