@@ -650,12 +650,17 @@ def a_read_by_regclass_conflicts_after_its_table_is_renamed(c):
 	with c.connect(1) as reader:
 		reader.execute("SET enable_seqscan = off")
 		reader.execute(BEGIN + "SERIALIZABLE")
-		reader.execute("SAVEPOINT undone")  # a read outlasts the rollback
+		reader.execute("SAVEPOINT undone; GRANT SELECT ON named TO PUBLIC")  # a read outlasts the rollback
 		equal(reader.value("SELECT count(*) FROM about WHERE subject = 'named'::regclass"), "0")
 		reader.execute("ROLLBACK TO undone")
 		c.execute(2, "ALTER TABLE named RENAME TO renamed")
 		c.execute(2, BEGIN + "SERIALIZABLE; SELECT FROM pair WHERE a = 900 AND b = 901; INSERT INTO about VALUES (1, 'renamed'); COMMIT")
 		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
+		reader.execute(BEGIN + "SERIALIZABLE; SAVEPOINT undone; CREATE TABLE fleeting ()")
+		reader.execute("SELECT FROM about WHERE subject = 'fleeting'::regclass; ROLLBACK TO undone; INSERT INTO about VALUES (2); COMMIT")
+		reader.execute("CREATE TEMP TABLE own ()")
+		reader.execute(BEGIN + "SERIALIZABLE; SELECT FROM about WHERE subject = 'own'::regclass")
+		reader.execute("ALTER TABLE own RENAME TO mine; DROP TABLE mine; INSERT INTO about VALUES (3); COMMIT")
 
 
 main()

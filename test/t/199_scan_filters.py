@@ -194,6 +194,31 @@ def names_that_no_running_statement_uses_cause_no_failure(c):
 
 
 @test
+def an_open_cursor_makes_no_new_or_undone_name_a_conflict(c):
+    with Sessions(c) as s:
+        t = s.on(1, "BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE rows CURSOR FOR TABLE t")
+        t.run("FETCH rows")
+        c.execute(2, "ALTER TYPE mood ADD VALUE 'new'")
+        t.run("INSERT INTO t (id, m) VALUES (0, 'new')")
+        equal(t.run("SELECT m FROM t WHERE id = 0"), [("new",)])
+        t.run("ROLLBACK; BEGIN; DECLARE rows CURSOR FOR SELECT; SAVEPOINT undone")
+        t.run("ALTER TYPE mood RENAME VALUE 'sad' TO 'blue'; SELECT FROM t WHERE m = 'blue'")
+        t.run("ROLLBACK TO undone")
+        c.execute(2, "CREATE SCHEMA unrelated; DROP SCHEMA unrelated")
+        equal(t.run("SELECT count(*) FROM t WHERE m = 'sad'"), [("1",)])
+
+
+@test
+def many_statements_can_run_beside_an_open_cursor(c):
+    with Sessions(c) as s:
+        t = s.on(1, "BEGIN; DECLARE rows CURSOR FOR SELECT")
+        for _ in range(200):
+            t.run("SELECT FROM t WHERE id = 1 AND m = 'sad'")
+        t.run("COMMIT")
+        equal(t.connection.notices, [])
+
+
+@test
 def explain_shows_the_filter(c):
     query = "SELECT FROM t WHERE n < 9 AND is_odd(n) FOR UPDATE"
     for options, counts in ("", ""), (", ANALYZE, TIMING OFF", r" \(actual rows=8(.00)? loops=1\)"):

@@ -7,10 +7,10 @@
 #include "writeset_internal.h"
 
 #include "hooks.h"
+#include "shmem.h"
 #include "state/replica/replicas.h"
 #include "util/hash_table.h"
 #include "util/process_mode.h"
-#include "util/user_code.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
@@ -19,7 +19,6 @@
 #include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
-#include "utils/portal.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
@@ -38,6 +37,13 @@ static uint64 checked_index;
 static SchemaVersion agreed;
 static LocalTransactionId agreed_lxid = InvalidLocalTransactionId;
 static bool is_branch;
+/* The last row version that is newer than that, but has taken no other's name. */
+static struct
+{
+	Oid object;
+	TransactionId writer;
+} harmless;
+static int open_query_count;
 
 static uint64 hash_function_text(HeapTuple row, AttrNumber column, uint64 seed)
 {
@@ -70,7 +76,9 @@ void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
 	if (is_branch)
 		peer_names_check_object(catalog, object);
-	if (is_branch || apply_active || !replicas_are_partial())
+	/* No other transaction can change this one's own version, but a rollback can remove it. */
+	if (is_branch || apply_active || !replicas_are_partial() ||
+		TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)))
 		return;
 	if (!has_names())
 	{
@@ -89,13 +97,25 @@ void peer_names_forget(void)
 	sent_lxid = agreed_lxid = InvalidLocalTransactionId;
 }
 
+static void count_closed_query(void *arg)
+{
+	open_query_count--;
+}
+
 /* An open cursor or a calling statement can still hold an encoded request. */
 void peer_names_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	if ((has_names() || agreed_lxid == pg_lxid(MyProc)) && !is_branch &&
-		!user_code_may_be_running() && ThereAreNoReadyPortals())
+	MemoryContextCallback *at_end;
+
+	if (open_query_count == 0 && !is_branch)
 		peer_names_forget();
 	executor_next(query, call);
+	if (nodedb_shared == NULL || !replicas_are_partial())
+		return;
+	at_end = MemoryContextAllocZero(query->estate->es_query_cxt, sizeof(*at_end));
+	at_end->func = count_closed_query;
+	MemoryContextRegisterResetCallback(query->estate->es_query_cxt, at_end);
+	open_query_count++;
 }
 
 void peer_names_raise_changed(const NameCatalog *catalog)
@@ -119,6 +139,13 @@ static void check_name(const SentName *name)
 	ReleaseSysCache(row);
 }
 
+static void agree_on(const SchemaVersion *version)
+{
+	agreed = *version;
+	agreed_lxid = pg_lxid(MyProc);
+	harmless.object = InvalidOid;
+}
+
 static void check_sent_names(void)
 {
 	HASH_SEQ_STATUS scan;
@@ -133,8 +160,7 @@ void peer_names_check(const SchemaVersion *version)
 {
 	if (agreed_lxid != pg_lxid(MyProc))
 	{
-		agreed = *version;
-		agreed_lxid = pg_lxid(MyProc);
+		agree_on(version);
 	}
 	/* The replica returns a request whose sender has not applied its last schema change. */
 	if (version->changed == checked_index || version->applied < version->changed ||
@@ -149,16 +175,27 @@ void peer_names_check(const SchemaVersion *version)
 void peer_names_serve(const SchemaVersion *version)
 {
 	is_branch = true;
-	agreed = *version;
-	agreed_lxid = pg_lxid(MyProc);
+	agree_on(version);
 }
 
 /* The active snapshot is not newer than the agreed version, so it shows the name from before. */
+static void check_row_version(const NameCatalog *catalog, Oid object, HeapTuple row)
+{
+	TransactionId writer = HeapTupleHeaderGetXmin(row->t_data);
+
+	if (TransactionIdIsCurrentTransactionId(writer) ||
+		!XidInMVCCSnapshot(writer, GetActiveSnapshot()) ||
+		(harmless.object == object && harmless.writer == writer))
+		return;
+	if (value_names_differ_under(catalog, object, row, GetActiveSnapshot()))
+		peer_names_raise_changed(catalog);
+	harmless.object = object;
+	harmless.writer = writer;
+}
+
 void peer_names_check_object(const NameCatalog *catalog, Oid object)
 {
 	HeapTuple row;
-	TransactionId writer;
-	bool has_changed;
 
 	if (agreed_lxid != pg_lxid(MyProc) || apply_active || !OidIsValid(object) ||
 		!ActiveSnapshotSet() || schema_version_is_behind(&agreed) == 0)
@@ -166,11 +203,6 @@ void peer_names_check_object(const NameCatalog *catalog, Oid object)
 	row = SearchSysCache1(catalog->oid_cache, ObjectIdGetDatum(object));
 	if (!HeapTupleIsValid(row))
 		peer_names_raise_changed(catalog);
-	writer = HeapTupleHeaderGetXmin(row->t_data);
-	has_changed = !TransactionIdIsCurrentTransactionId(writer) &&
-				  XidInMVCCSnapshot(writer, GetActiveSnapshot()) &&
-				  value_names_differ_under(catalog, object, row, GetActiveSnapshot());
+	check_row_version(catalog, object, row);
 	ReleaseSysCache(row);
-	if (has_changed)
-		peer_names_raise_changed(catalog);
 }

@@ -24,7 +24,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
-#include "access/xact.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
@@ -67,6 +67,7 @@ typedef struct Use
 	NameData name;
 	bool is_replicated;	 /* value_names_require_replicated() has accepted the object */
 	bool is_read;		 /* a SERIALIZABLE read may have used it, which no rollback undoes */
+	bool is_written;	 /* without this, a drop of an object that was read does no harm */
 	bool within_command; /* the value follows the record of a command that was still running */
 	SubTransactionId used_in;
 	SubTransactionId settled_in; /* valid once a later command has made checks unnecessary */
@@ -225,6 +226,7 @@ void value_names_at_subxact(SubXactEvent event, SubTransactionId mine)
 		if (use->is_read)
 		{
 			use->used_in = mine - 1;
+			use->is_written = false;
 			continue;
 		}
 		if (writer.latest != NULL)
@@ -312,6 +314,7 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 {
 	Use *use = use_object(catalog, object, row);
 
+	use->is_written = true;
 	if (is_stored && !use->is_replicated && value_names_require_replicated != NULL)
 	{
 		value_names_require_replicated(catalog->relation, object);
@@ -319,18 +322,44 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 	}
 }
 
-/* The transaction's own version of an object may vanish with a rollback, and no other can change it. */
+/* No replicated row can name a temporary object. */
 void value_names_read_object(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
-	use_object(catalog, object, row)->is_read |=
-		!TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+	Oid schema;
+
+	(void) value_objects_name(catalog, row, &schema);
+	if (!isAnyTempNamespace(schema))
+		use_object(catalog, object, row)->is_read = true;
+}
+
+/* This reads the whole catalog, because not all of them have an index that begins with the name. */
+static bool name_has_owner(const NameCatalog *catalog, HeapTuple row, Snapshot snapshot)
+{
+	Relation rel = table_open(catalog->relation, AccessShareLock);
+	Definition wanted = define_object(catalog, row);
+	bool found = false;
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple other;
+	Oid schema;
+
+	ScanKeyInit(&key, catalog->name_column, BTEqualStrategyNumber, F_NAMEEQ,
+				CStringGetDatum(value_objects_name(catalog, row, &schema)));
+	scan = systable_beginscan(rel, InvalidOid, false, snapshot, 1, &key);
+	while (!found && HeapTupleIsValid(other = systable_getnext(scan)))
+		found = define_object(catalog, other).parent.object == wanted.parent.object;
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	return found;
 }
 
 bool value_names_differ_under(const NameCatalog *catalog, Oid object, HeapTuple row,
 							  Snapshot snapshot)
 {
-	return read_object(catalog, object, snapshot).fingerprint !=
-		   define_object(catalog, row).fingerprint;
+	uint64 earlier = read_object(catalog, object, snapshot).fingerprint;
+
+	return earlier != 0 ? earlier != define_object(catalog, row).fingerprint
+						: name_has_owner(catalog, row, snapshot);
 }
 
 void value_names_use_row_type(TupleDesc desc)
@@ -408,7 +437,8 @@ void value_names_check(void)
 		Definition now = catalog != NULL ? read_object(catalog, use->subject.object, NULL)
 										 : read_row_type(use->subject.object);
 
-		if (now.fingerprint != use->definition.fingerprint)
+		if (now.fingerprint != use->definition.fingerprint &&
+			(now.fingerprint != 0 || use->is_written || !use->is_read))
 			raise_changed(use);
 	}
 }

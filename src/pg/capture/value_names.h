@@ -32,7 +32,7 @@ extern void value_names_use_object(const NameCatalog *catalog, Oid object, HeapT
 								   bool is_stored);
 /* A key of a SERIALIZABLE transaction contains that name. Later writers must have the same key. */
 extern void value_names_read_object(const NameCatalog *catalog, Oid object, HeapTuple row);
-/* Whether the object had another name than in this row, or none, under the snapshot. */
+/* Whether, under the snapshot, the object had another name, or its name another object. */
 extern bool value_names_differ_under(const NameCatalog *catalog, Oid object, HeapTuple row,
 									 Snapshot snapshot);
 /* A value in the write set has the fields of this composite type. */
