@@ -656,6 +656,11 @@ def a_read_by_regclass_conflicts_after_its_table_is_renamed(c):
 		c.execute(2, "ALTER TABLE named RENAME TO renamed")
 		c.execute(2, BEGIN + "SERIALIZABLE; SELECT FROM pair WHERE a = 900 AND b = 901; INSERT INTO about VALUES (1, 'renamed'); COMMIT")
 		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
+		reader.execute("ROLLBACK; CREATE TABLE doomed ()")
+		reader.execute(BEGIN + "SERIALIZABLE; SELECT FROM about WHERE subject = 'doomed'::regclass")
+		for change in "ALTER TABLE doomed RENAME TO gone", "INSERT INTO about VALUES (9, 'gone')", "DROP TABLE gone":
+			c.execute(2, change)
+		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
 		reader.execute(BEGIN + "SERIALIZABLE; SAVEPOINT undone; CREATE TABLE fleeting ()")
 		reader.execute("SELECT FROM about WHERE subject = 'fleeting'::regclass; ROLLBACK TO undone; INSERT INTO about VALUES (2); COMMIT")
 		reader.execute("CREATE TEMP TABLE own ()")

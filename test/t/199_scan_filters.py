@@ -209,6 +209,20 @@ def an_open_cursor_makes_no_new_or_undone_name_a_conflict(c):
 
 
 @test
+def a_rescan_sends_the_names_that_its_own_transaction_has_changed(c):
+    swap = ("ALTER TYPE mood RENAME VALUE 'glad' TO 'other';"
+            " ALTER TYPE mood RENAME VALUE 'fine' TO 'glad';"
+            " ALTER TYPE mood RENAME VALUE 'other' TO 'fine'")
+    with Sessions(c) as s:
+        t = s.on(1, """
+            BEGIN; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
+            DECLARE rows CURSOR FOR SELECT t.id FROM generate_series(10, 50, 10) first, t
+                WHERE t.id BETWEEN first AND first + 1 AND m = 'glad' FOR UPDATE OF t""")
+        t.run("FETCH rows; " + swap)
+        equal(len(t.run("FETCH ALL rows")), 9)
+
+
+@test
 def many_statements_can_run_beside_an_open_cursor(c):
     with Sessions(c) as s:
         t = s.on(1, "BEGIN; DECLARE rows CURSOR FOR SELECT")

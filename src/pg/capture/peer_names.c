@@ -22,6 +22,8 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
+#define HARMLESS_SLOTS 31
+
 typedef struct SentName
 {
 	Oid catalog;
@@ -37,12 +39,13 @@ static uint64 checked_index;
 static SchemaVersion agreed;
 static LocalTransactionId agreed_lxid = InvalidLocalTransactionId;
 static bool is_branch;
-/* The last row version that is newer than that, but has taken no other's name. */
+/* Some row versions that are newer than that, but have taken no other's name. */
 static struct
 {
 	Oid object;
 	TransactionId writer;
-} harmless;
+} harmless[HARMLESS_SLOTS];
+static uint64 epoch;
 static int open_query_count;
 
 static uint64 hash_function_text(HeapTuple row, AttrNumber column, uint64 seed)
@@ -76,10 +79,14 @@ void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
 	if (is_branch)
 		peer_names_check_object(catalog, object);
-	/* No other transaction can change this one's own version, but a rollback can remove it. */
-	if (is_branch || apply_active || !replicas_are_partial() ||
-		TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)))
+	if (is_branch || apply_active || !replicas_are_partial())
 		return;
+	/* No other transaction can change this one's own version, but a rollback can remove it. */
+	if (TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data)))
+	{
+		epoch++;
+		return;
+	}
 	if (!has_names())
 	{
 		sent = hash_table_create("nodedb sent names", 8, sizeof(SentName), sizeof(SentName),
@@ -90,8 +97,14 @@ void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row)
 					   HASH_ENTER, NULL);
 }
 
+uint64 peer_names_epoch(void)
+{
+	return epoch;
+}
+
 void peer_names_forget(void)
 {
+	epoch++;
 	if (has_names())
 		hash_destroy(sent);
 	sent_lxid = agreed_lxid = InvalidLocalTransactionId;
@@ -143,7 +156,7 @@ static void agree_on(const SchemaVersion *version)
 {
 	agreed = *version;
 	agreed_lxid = pg_lxid(MyProc);
-	harmless.object = InvalidOid;
+	memset(harmless, 0, sizeof(harmless));
 }
 
 static void check_sent_names(void)
@@ -182,15 +195,16 @@ void peer_names_serve(const SchemaVersion *version)
 static void check_row_version(const NameCatalog *catalog, Oid object, HeapTuple row)
 {
 	TransactionId writer = HeapTupleHeaderGetXmin(row->t_data);
+	int slot = (int) (object % HARMLESS_SLOTS);
 
 	if (TransactionIdIsCurrentTransactionId(writer) ||
 		!XidInMVCCSnapshot(writer, GetActiveSnapshot()) ||
-		(harmless.object == object && harmless.writer == writer))
+		(harmless[slot].object == object && harmless[slot].writer == writer))
 		return;
 	if (value_names_differ_under(catalog, object, row, GetActiveSnapshot()))
 		peer_names_raise_changed(catalog);
-	harmless.object = object;
-	harmless.writer = writer;
+	harmless[slot].object = object;
+	harmless[slot].writer = writer;
 }
 
 void peer_names_check_object(const NameCatalog *catalog, Oid object)

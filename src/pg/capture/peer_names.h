@@ -20,6 +20,8 @@
 
 /* The name of this catalog row is being encoded for another node. */
 extern void peer_names_note(const NameCatalog *catalog, Oid object, HeapTuple row);
+/* Bytes with names may be sent again only while this is what it was before they were encoded. */
+extern uint64 peer_names_epoch(void);
 /* A request with this version is about to be sent. */
 extern void peer_names_check(const SchemaVersion *version);
 /* The transaction changes the schema itself. */

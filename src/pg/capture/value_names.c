@@ -24,6 +24,7 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/transam.h"
+#include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_authid.h"
@@ -67,7 +68,8 @@ typedef struct Use
 	NameData name;
 	bool is_replicated;	 /* value_names_require_replicated() has accepted the object */
 	bool is_read;		 /* a SERIALIZABLE read may have used it, which no rollback undoes */
-	bool is_written;	 /* without this, a drop of an object that was read does no harm */
+	bool is_own;		 /* this transaction had created or changed the object by then */
+	bool may_be_gone;	 /* that has been rolled back, and nothing has used the object since */
 	bool within_command; /* the value follows the record of a command that was still running */
 	SubTransactionId used_in;
 	SubTransactionId settled_in; /* valid once a later command has made checks unnecessary */
@@ -226,7 +228,7 @@ void value_names_at_subxact(SubXactEvent event, SubTransactionId mine)
 		if (use->is_read)
 		{
 			use->used_in = mine - 1;
-			use->is_written = false;
+			use->may_be_gone = use->is_own;
 			continue;
 		}
 		if (writer.latest != NULL)
@@ -307,6 +309,8 @@ static Use *use_object(const NameCatalog *catalog, Oid object, HeapTuple row)
 
 	if (use == NULL)
 		use = add_use(subject, definition, value_objects_name(catalog, row, &schema));
+	use->is_own |= TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row->t_data));
+	use->may_be_gone = false;
 	return use;
 }
 
@@ -314,7 +318,6 @@ void value_names_use_object(const NameCatalog *catalog, Oid object, HeapTuple ro
 {
 	Use *use = use_object(catalog, object, row);
 
-	use->is_written = true;
 	if (is_stored && !use->is_replicated && value_names_require_replicated != NULL)
 	{
 		value_names_require_replicated(catalog->relation, object);
@@ -438,7 +441,7 @@ void value_names_check(void)
 										 : read_row_type(use->subject.object);
 
 		if (now.fingerprint != use->definition.fingerprint &&
-			(now.fingerprint != 0 || use->is_written || !use->is_read))
+			!(use->may_be_gone && now.fingerprint == 0))
 			raise_changed(use);
 	}
 }

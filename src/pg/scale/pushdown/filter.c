@@ -19,6 +19,7 @@
 #include "portable.h"
 #include "settings.h"
 
+#include "capture/peer_names.h"
 #include "hooks.h"
 #include "scale/remote/protocol.h"
 #include "scale/remote/storage.h"
@@ -49,6 +50,7 @@ typedef struct FilteredScan
 	ScanState *node;
 	MemoryContext memory; /* of `bytes`; NULL until they are built */
 	StringInfo bytes;	  /* NULL: it has no condition that can be sent */
+	uint64 names_epoch;
 } FilteredScan;
 
 /* What EXPLAIN shows below a filtered scan. */
@@ -144,6 +146,11 @@ static void build_filter(FilteredScan *scan)
 	MemoryContext caller = MemoryContextSwitchTo(memory);
 
 	free_large_filters(estate);
+	if (scan->memory != NULL)
+		MemoryContextDelete(scan->memory);
+	scan->memory = NULL;
+	scan->bytes = NULL;
+	scan->names_epoch = peer_names_epoch();
 	scan->bytes = encode_filter(scan->node);
 	scan->memory = memory;
 	MemoryContextSwitchTo(caller);
@@ -160,7 +167,7 @@ static const StringInfoData *find_filter(const void *descriptor)
 
 		if (descriptor_of(scan->node) != descriptor)
 			continue;
-		if (scan->memory == NULL)
+		if (scan->memory == NULL || scan->names_epoch != peer_names_epoch())
 			build_filter(scan);
 		return scan->bytes;
 	}
