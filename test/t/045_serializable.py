@@ -658,7 +658,7 @@ def a_read_by_regclass_conflicts_after_its_table_is_renamed(c):
 		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
 		reader.execute("ROLLBACK; CREATE TABLE doomed ()")
 		reader.execute(BEGIN + "SERIALIZABLE; SELECT FROM about WHERE subject = 'doomed'::regclass")
-		for change in "ALTER TABLE doomed RENAME TO gone", "INSERT INTO about VALUES (9, 'gone')", "DROP TABLE gone":
+		for change in "ALTER TABLE doomed RENAME TO gone", "INSERT INTO about VALUES (9, 'gone')", "DROP TABLE gone", "DELETE FROM about WHERE id = 9":
 			c.execute(2, change)
 		fails("40001", reader.execute, "INSERT INTO pair VALUES (900, 901); COMMIT")
 		reader.execute(BEGIN + "SERIALIZABLE; SAVEPOINT undone; CREATE TABLE fleeting ()")
