@@ -264,6 +264,24 @@ static void an_incomplete_table_lock_is_restarted(void **state)
 	expect_verdicts("victim 21");
 }
 
+/* The node that sees a reservation knows only the transaction ID of its owner. */
+static void a_blocker_can_be_named_by_its_transaction(void **state)
+{
+	LockEdge *to_owner = add_edge(21, 31, 0);
+	LockEdge *name = add_edge(31, 31, LOCKS_EDGE_NAME);
+
+	(void) state;
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1050, 1000);
+	add_edge(31, 21, 0);
+	to_owner->blocker_pid = 0;
+	to_owner->blocker_number = name->blocker_number = 77;
+	expect_verdicts("victim 21");
+
+	name->blocker_number = 78;
+	expect_verdicts("");
+}
+
 /* The edge to its former request must not count as one to a lock that it holds. */
 static void a_request_that_restarts_between_the_rounds_makes_no_victim(void **state)
 {
@@ -410,6 +428,7 @@ int main(void)
 		KIT_TEST(a_coarse_lock_is_passed),
 		KIT_TEST(a_value_is_shared_out_of_turn_to_end_a_cycle),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
+		KIT_TEST(a_blocker_can_be_named_by_its_transaction),
 		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
 		KIT_TEST(a_request_whose_number_is_not_published_yet_makes_no_victim),
 		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),

@@ -129,6 +129,21 @@ static void rename_branches(LockGraph *graph)
 		}
 }
 
+/* An edge whose blocker has no name keeps the process ID 0. */
+static void name_blockers(LockGraph *graph)
+{
+	LockEdge *end = graph->edges + graph->edge_count;
+
+	for (LockEdge *edge = graph->edges; edge < end; edge++)
+		for (const LockEdge *name = graph->edges; edge->blocker_pid == 0 && name < end; name++)
+			if ((name->flags & LOCKS_EDGE_NAME) && name->blocker_node == edge->blocker_node &&
+				name->blocker_number == edge->blocker_number)
+			{
+				edge->blocker_pid = name->blocker_pid;
+				edge->blocker_number = 0;
+			}
+}
+
 /* A transaction may wait on several nodes at once. The same wait must stand for it in each round. */
 static void merge_waits(LockGraph *graph)
 {
@@ -152,7 +167,10 @@ void locks__graph_normalize(LockGraph *graph)
 	uint32_t kept = 0;
 
 	if (graph->edge_count > 0)
+	{
+		name_blockers(graph);
 		rename_branches(graph);
+	}
 	if (graph->wait_count > 0)
 		qsort(graph->waits, graph->wait_count, sizeof(LockWait), compare_waits);
 	merge_waits(graph);
@@ -162,7 +180,8 @@ void locks__graph_normalize(LockGraph *graph)
 
 		if (edge.waiter_pid == 0)
 			edge.waiter_pid = pid_of_alias(graph, edge.waiter_node, edge.waiter_alias);
-		if ((edge.flags & LOCKS_EDGE_BRANCH) == 0 &&
+		if ((edge.flags & (LOCKS_EDGE_BRANCH | LOCKS_EDGE_NAME)) == 0 &&
+			(edge.blocker_pid != 0 || edge.blocker_number == 0) &&
 			find_wait(graph, edge.waiter_node, edge.waiter_pid) != NONE &&
 			(edge.waiter_node != edge.blocker_node || edge.waiter_pid != edge.blocker_pid))
 			graph->edges[kept++] = edge;

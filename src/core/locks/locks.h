@@ -184,7 +184,9 @@ enum
 	 * Not a wait: the "blocker" is a waiting branch, and its wait counts as that of the "waiter", its
 	 * coordinator. All other edges must name coordinators instead of their branches.
 	 */
-	LOCKS_EDGE_BRANCH = 8
+	LOCKS_EDGE_BRANCH = 8,
+	/* Not a wait: the "blocker" runs the transaction whose counter ends in blocker_number. */
+	LOCKS_EDGE_NAME = 16
 };
 
 /* One process waits for another. Any node can report it. */
@@ -194,7 +196,7 @@ typedef struct LockEdge
 	uint32_t waiter_pid; /* 0: the waiter is the one whose wait has waiter_alias */
 	uint64_t waiter_alias;
 	NdNodeId blocker_node;
-	uint32_t blocker_pid;
+	uint32_t blocker_pid;	 /* 0: the process whose LOCKS_EDGE_NAME has this blocker_number */
 	uint32_t blocker_number; /* of the blocker's table lock; 0: another kind of lock */
 	uint8_t flags;
 } LockEdge;

@@ -5,13 +5,20 @@
  * Advisory locks and reservations wait in the certifiers, which name a waiter by an id instead of
  * a process. Each node reports the edges whose blocker is its own, because only it can tell which
  * process that is. The waiter's node reports the id as the alias of the wait.
+ *
+ * With a replication factor, the blocker's node may lack the group. The group's leader therefore reports
+ * the other nodes' blockers by their ids, and each node says which of its processes has which id.
  */
 #include "lock_host.h"
 
 #include "worker.h"
 
+#include "placement.h"
 #include "state/commit/lock_sessions.h"
+#include "state/member/cluster_version.h"
+#include "state/replica/replicas.h"
 #include "node/locks.h"
+#include "node/routes.h"
 
 static bool collecting;
 static bool showing;
@@ -75,17 +82,35 @@ static bool is_own(TxnId id)
 	return id.node == nodedb_shared->self && id.incarnation == nodedb_shared->incarnation;
 }
 
+static void report_edge(LockEdge edge)
+{
+	if (lock_shared->edge_count < lengthof(lock_shared->edges))
+		lock_shared->edges[lock_shared->edge_count++] = edge;
+}
+
+static bool reports_ids(void)
+{
+	return replicas_are_partial() && cluster_runs_0_7();
+}
+
 static void add_edge(TxnId waiter, TxnId blocker)
 {
 	for (uint32 i = 0; i < nodedb_shared->n_slots; i++)
-		if ((nodedb_slots[i].counter == blocker.counter ||
-			 lock_sessions_of(i) == blocker.counter) &&
-			lock_shared->edge_count < lengthof(lock_shared->edges))
-			lock_shared->edges[lock_shared->edge_count++] =
-				(LockEdge){.waiter_node = waiter.node,
-						   .waiter_alias = waiter.counter,
-						   .blocker_node = blocker.node,
-						   .blocker_pid = (uint32) nodedb_slots[i].pid};
+		if (nodedb_slots[i].counter == blocker.counter || lock_sessions_of(i) == blocker.counter)
+			report_edge((LockEdge){.waiter_node = waiter.node,
+								   .waiter_alias = waiter.counter,
+								   .blocker_node = blocker.node,
+								   .blocker_pid = (uint32) nodedb_slots[i].pid});
+}
+
+static void add_names(void)
+{
+	for (uint32 i = 0; i < nodedb_shared->n_slots; i++)
+		if (nodedb_slots[i].counter != 0 && nodedb_slots[i].pid != 0)
+			report_edge((LockEdge){.blocker_node = nodedb_shared->self,
+								   .blocker_pid = (uint32) nodedb_slots[i].pid,
+								   .blocker_number = (uint32) nodedb_slots[i].counter,
+								   .flags = LOCKS_EDGE_NAME});
 }
 
 static void add_advisory_edges(void)
@@ -103,12 +128,24 @@ static void add_reservation_edges(NdGroupId group)
 {
 	CertifierReservation waiter;
 	CertifierReservation other;
+	NodeRoute route;
 
+	node_route(rw.node, group, &route);
 	for (uint64 i = 0; node_reservation(rw.node, group, i, &waiter); i++)
 		for (uint64 k = 0; waiter.since == 0 && node_reservation(rw.node, group, k, &other); k++)
-			if (txnid_compare(other.txn, waiter.txn) != 0 && is_own(other.txn) &&
-				node_reservation_waits_for(rw.node, group, &waiter, other.txn))
+		{
+			if (txnid_compare(other.txn, waiter.txn) == 0 ||
+				!node_reservation_waits_for(rw.node, group, &waiter, other.txn))
+				continue;
+			if (is_own(other.txn))
 				add_edge(waiter.txn, other.txn);
+			else if (group != PLACEMENT_DEFAULT && route.leader == nodedb_shared->self &&
+					 reports_ids())
+				report_edge((LockEdge){.waiter_node = waiter.txn.node,
+									   .waiter_alias = waiter.txn.counter,
+									   .blocker_node = other.txn.node,
+									   .blocker_number = (uint32) other.txn.counter});
+		}
 }
 
 static void finish_collection(void)
@@ -119,6 +156,8 @@ static void finish_collection(void)
 	add_advisory_edges();
 	for (NdGroupId group = 1; group < raft_worker_groups(); group++)
 		add_reservation_edges(group);
+	if (reports_ids())
+		add_names();
 	locks_collected(lock_service, &(LockGraph){lock_shared->waits, lock_shared->edges,
 											   lock_shared->wait_count, lock_shared->edge_count});
 }

@@ -346,7 +346,7 @@ deadlocks_are_detected(NdGroupId group)
 
 /*
  * For a RESERVE in the queue: how long the backend may sleep, or 0 if it has to give up. It waits like for any lock. Without the cluster's deadlock detector, which older members
- * lack, nodedb.commit_timeout ends the wait. So it does at commit in a partial cluster, where no node may see all reservations of a cycle (node/circle.c).
+ * lack, nodedb.commit_timeout ends the wait. So it does at commit in a partial cluster, where the detector also depends on each group's leader.
  */
 static long
 wait_in_queue(TimestampTz began)
