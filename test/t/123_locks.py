@@ -360,6 +360,10 @@ def old_and_new_sessions_agree_on_a_hash_function_that_an_extension_adds(c):
         new.wait_for(old, "INSERT INTO mailbox VALUES (3, 'A@B')")
         old.run("COMMIT")
         equal(new.outcome(), "23505")
+        new.run("ROLLBACK; SET lock_timeout = '10s'")
+        old.run("BEGIN; INSERT INTO mailbox VALUES (4, 'open')")
+        new.run("ALTER EXTENSION citext UPDATE")  # it has nothing to do
+        old.run("COMMIT")
 
 
 @test

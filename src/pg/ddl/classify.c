@@ -847,6 +847,7 @@ ddl_is_relation_kind(ObjectType type)
 static void
 add_tables_of_extension(DdlCommand *c, Oid extension)
 {
+	bool		keeps_types = IsA(c->stmt, AlterExtensionStmt) && ddl_extension_is_current((AlterExtensionStmt *) c->stmt, extension);
 	ListCell   *lc;
 
 	foreach(lc, dependents(ExtensionRelationId, extension, DEPENDENCY_EXTENSION))
@@ -855,7 +856,7 @@ add_tables_of_extension(DdlCommand *c, Oid extension)
 
 		if (member->classId == RelationRelationId && ddl_relation_scope(member->objectId) == DDL_CLUSTER)
 			c->relations = lappend_oid(c->relations, member->objectId);
-		else if (member->classId == TypeRelationId)
+		else if (member->classId == TypeRelationId && !keeps_types)
 			add_tables_with(c, member->objectId);
 	}
 }

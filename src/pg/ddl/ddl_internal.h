@@ -129,6 +129,8 @@ extern char *ddl_extension_text(Node *stmt);
 extern void ddl_extension_check(Node *stmt);
 /* Is it an update of nodedb to a version that this node has left behind? */
 extern bool ddl_extension_is_newer(AlterExtensionStmt *stmt);
+/* Whether the extension has the wanted version already, so that no script will run. */
+extern bool ddl_extension_is_current(AlterExtensionStmt *stmt, Oid extension);
 extern bool ddl_is_extension(Node *stmt);
 /* The same, for an extension other than nodedb. */
 extern bool ddl_is_other_extension(Node *stmt);

@@ -22,7 +22,9 @@
 #include "state/member/databases.h"
 #include "session/session.h"
 #include "shmem.h"
+#include "util/catalog_scan.h"
 
+#include "catalog/pg_extension.h"
 #include "catalog/pg_type_d.h"
 #include "commands/defrem.h"
 #include "commands/extension.h"
@@ -148,6 +150,21 @@ ddl_extension_text(Node *stmt)
 			appendStringInfo(&text, " SCHEMA %s", quote_identifier(defGetString(lfirst_node(DefElem, lc))));
 	appendStringInfo(&text, " VERSION %s%s", quote_literal_cstr(w.found), w.cascade ? " CASCADE" : "");
 	return text.data;
+}
+
+bool
+ddl_extension_is_current(AlterExtensionStmt *stmt, Oid extension)
+{
+	SysScanDesc scan = catalog_scan_by_oid(ExtensionRelationId, ExtensionOidIndexId, Anum_pg_extension_oid, extension);
+	HeapTuple	row = systable_getnext(scan);
+	bool		is_null;
+	char	   *installed = row == NULL ? NULL : TextDatumGetCString(heap_getattr(row, Anum_pg_extension_extversion, RelationGetDescr(scan->heap_rel), &is_null));
+	Wanted		w;
+
+	catalog_scan_end(scan);
+	read_options((Node *) stmt, &w);
+	find_version(&w);
+	return installed != NULL && w.found != NULL && strcmp(installed, w.found) == 0;
 }
 
 static void
