@@ -342,6 +342,21 @@ def a_deadlock_with_the_reservation_of_a_node_without_the_group_has_a_victim(c):
 
 
 @test
+def a_queued_schema_change_gives_way_to_a_bulk_change_that_its_blocker_waits_for(c):
+    make_counters(c, "altered")
+    make_counters(c, "swept", rows=300)
+    with Sessions(c) as s:
+        holder = s.on(1, "BEGIN; UPDATE altered SET n = 1 WHERE id = 1")
+        bulk = s.on(REMOTE, "SET nodedb.bulk_keys = 100; BEGIN; UPDATE swept SET n = 1")
+        changer = s.on(2)
+        changer.wait_for(holder, "ALTER TABLE altered ADD extra int")
+        holder.wait_for(bulk, "UPDATE swept SET n = n + 1 WHERE id = 290; COMMIT")
+        bulk.connection.send("UPDATE altered SET n = 2 WHERE id = 2; COMMIT")
+        equal((bulk.outcome(), holder.outcome(), changer.outcome()), ("ok", "ok", "ok"))
+    equal(c.value(2, "SELECT n FROM swept WHERE id = 290"), "2")
+
+
+@test
 def a_deadlock_across_a_branch_has_one_victim(c):
     """Without cluster locks, a transaction waits in its branch's heap."""
     make_counters(c, "crossed")

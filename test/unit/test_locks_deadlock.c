@@ -264,6 +264,19 @@ static void an_incomplete_table_lock_is_restarted(void **state)
 	expect_verdicts("victim 21");
 }
 
+/* 21 waits for a bulk change, both in the lock table and in heap. 31 queues behind 11's request. */
+static void a_waiter_that_a_pass_would_not_free_gets_none(void **state)
+{
+	(void) state;
+	add_wait(21, 1100, 1000);
+	add_wait(31, 1050, 1000);
+	add_edge(21, 31, LOCKS_EDGE_COARSE);
+	add_edge(21, 31, LOCKS_EDGE_LOCAL);
+	add_edge(31, 11, 0)->blocker_number = add_wait(11, 1200, 1000)->number = 3;
+	add_edge(11, 21, 0);
+	expect_verdicts("restart 11");
+}
+
 /* The node that sees a reservation knows only the transaction ID of its owner. */
 static void a_blocker_can_be_named_by_its_transaction(void **state)
 {
@@ -429,6 +442,7 @@ int main(void)
 		KIT_TEST(a_value_is_shared_out_of_turn_to_end_a_cycle),
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
 		KIT_TEST(a_blocker_can_be_named_by_its_transaction),
+		KIT_TEST(a_waiter_that_a_pass_would_not_free_gets_none),
 		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
 		KIT_TEST(a_request_whose_number_is_not_published_yet_makes_no_victim),
 		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),

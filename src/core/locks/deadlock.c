@@ -442,6 +442,15 @@ static uint32_t next_oldest(const Search *s)
 	return best;
 }
 
+/* Whether the waiter would still be in a cycle after it has passed its coarse locks. */
+static bool has_cycle_after_pass(Search *s, uint32_t waiter)
+{
+	for (uint32_t a = s->vertices[waiter].first_arc; a < s->vertices[waiter + 1].first_arc; a++)
+		if (is_usable(s, &s->arcs[a], ARCS_HARD) && has_path(s, s->arcs[a].to, waiter, ARCS_ALL, 0))
+			return true;
+	return false;
+}
+
 /* The oldest waiter goes first, so that the outcome does not depend on the sessions' nodes. */
 static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 {
@@ -452,6 +461,8 @@ static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 		Vertex *vertex = &s->vertices[i];
 
 		vertex->tried = true;
+		if (kind == ARC_COARSE && has_cycle_after_pass(s, i))
+			continue;
 		for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
 		{
 			const Arc *arc = &s->arcs[a];
