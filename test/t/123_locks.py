@@ -414,6 +414,31 @@ def no_writer_is_open_while_a_custom_equality_gets_another_hash_function(c):
 
 
 @test
+def no_writer_keeps_a_hash_function_that_is_replaced(c):
+    """A varchar column uses the operator classes of text."""
+    define = ("CREATE OR REPLACE FUNCTION hash_word(text) RETURNS int IMMUTABLE LANGUAGE internal"
+              " AS '{}'")
+    c.execute(1, define.format("hashtext") + """;
+        CREATE OPERATOR === (FUNCTION = texteq, LEFTARG = text, RIGHTARG = text);
+        CREATE OPERATOR CLASS word_tree FOR TYPE text USING btree AS OPERATOR 1 <, OPERATOR 2 <=,
+            OPERATOR 3 ===, OPERATOR 4 >=, OPERATOR 5 >, FUNCTION 1 bttextcmp(text, text);
+        CREATE OPERATOR CLASS word_hash FOR TYPE text USING hash
+            AS OPERATOR 1 ===, FUNCTION 1 hash_word(text);
+        CREATE TABLE word (id int PRIMARY KEY, spelling varchar);
+        CREATE UNIQUE INDEX ON word (spelling word_tree)""")
+    with Sessions(c) as s:
+        old, admin = s.on(1, "BEGIN; INSERT INTO word VALUES (1, 'a')"), s.on(2)
+        admin.wait_for(old, define.format("textoctetlen"))
+        old.run("COMMIT")
+        equal(admin.outcome(), "ok")
+        old.run("BEGIN; INSERT INTO word VALUES (2, 'b')")
+        new = s.on(3)
+        new.wait_for(old, "INSERT INTO word VALUES (3, 'b')")
+        old.run("COMMIT")
+        equal(new.outcome(), "23505")
+
+
+@test
 def operator_classes_that_change_no_key_wait_for_no_writer(c):
     make_counters(c, "unaffected")
     with Sessions(c) as s:

@@ -4,8 +4,8 @@
  * A value's keys for locks and certification come from the best hash function of its type
  * (../capture/writeset_relation.c). Two transactions that used different functions would not conflict.
  *
- * Invariant: a command that adds or removes a member of a hash operator family holds an exclusive lock
- * on all nodes on every replicated table that may hash that member's type.
+ * Invariant: a command that adds or removes a member of a hash operator family, or replaces its
+ * function, locks every replicated table that may hash that member's type, exclusively on all nodes.
  */
 #include "hash_support.h"
 
@@ -19,7 +19,10 @@
 #include "catalog/pg_am.h"
 #include "catalog/pg_amop.h"
 #include "catalog/pg_amproc.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_opfamily.h"
+#include "catalog/pg_proc.h"
+#include "parser/parse_coerce.h"
 #include "utils/typcache.h"
 
 static Oid changed_type;
@@ -96,7 +99,7 @@ static bool has_built_in_hash(Oid type)
 
 static bool is_changed_type(Oid type)
 {
-	return type == changed_type;
+	return IsBinaryCoercible(type, changed_type);
 }
 
 static bool holds_changed_type(Oid type)
@@ -104,9 +107,8 @@ static bool holds_changed_type(Oid type)
 	return value_holds_type(type, is_changed_type);
 }
 
-void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object)
+static void lock_tables_of(const DdlCommand *command, Member member)
 {
-	Member member = find_member(catalog, object);
 	ListCell *cell;
 
 	if (!OidIsValid(member.type) || (has_built_in_hash(member.type) && !has_user_operator(member)))
@@ -114,4 +116,33 @@ void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object
 	changed_type = member.type;
 	foreach (cell, ddl_tables_with_column(holds_changed_type, COLUMNS_OF_INDEXES))
 		ddl_lock_touched(command, RelationRelationId, lfirst_oid(cell));
+}
+
+List *hash_support_members_of(Oid function)
+{
+	SysScanDesc scan = catalog_scan_dependents(ProcedureRelationId, function);
+	List *members = NIL;
+	HeapTuple row;
+
+	while (HeapTupleIsValid(row = systable_getnext(scan)))
+	{
+		const FormData_pg_depend *user = (Form_pg_depend) GETSTRUCT(row);
+
+		if (user->classid == AccessMethodProcedureRelationId &&
+			OidIsValid(find_member(user->classid, user->objid).type))
+			members = lappend_oid(members, user->objid);
+	}
+	catalog_scan_end(scan);
+	return members;
+}
+
+void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object)
+{
+	ListCell *cell;
+
+	if (catalog != ProcedureRelationId)
+		lock_tables_of(command, find_member(catalog, object));
+	else
+		foreach (cell, hash_support_members_of(object))
+			lock_tables_of(command, find_member(AccessMethodProcedureRelationId, lfirst_oid(cell)));
 }

@@ -6,7 +6,9 @@
 
 #include "ddl_internal.h"
 
-/* The running command has created this object, or is about to drop it. */
+/* The rows of pg_amproc by which hash operator families use the function. */
+extern List *hash_support_members_of(Oid function);
+/* The running command has created or replaced this object, or is about to drop it. */
 extern void hash_support_lock_tables(const DdlCommand *command, Oid catalog, Oid object);
 
 #endif

@@ -7,12 +7,14 @@
  *    names would neither wait for nor conflict with each other.
  * 2. A change of a table's partitions invalidates all descendants of its default partition, such as
  *    its shards. With an outdated partition constraint, an UPDATE would leave a row in the wrong one.
- * 3. A change of an operator family invalidates all tables, because it can change which hash function
- *    computes their keys. An update of citext does that.
+ * 3. A change of an operator family or a hash function invalidates all tables, because it can change
+ *    how their keys are computed. An update of citext does that.
  * 4. A change of an aggregate's support function invalidates the cached plans that call functions,
  *    because it decides whether a replica may compute the aggregate (../scale/pushdown/portable.c).
  */
 #include "invalidations.h"
+
+#include "hash_support.h"
 
 #include "util/catalog_scan.h"
 
@@ -72,7 +74,9 @@ void invalidations_object_access(ObjectAccessType access, Oid catalog, Oid objec
 {
 	if (access == OAT_POST_ALTER && catalog == InheritsRelationId)
 		invalidate_default_partition(((ObjectAccessPostAlter *) arg)->auxiliary_id);
-	if (catalog == AccessMethodOperatorRelationId || catalog == AccessMethodProcedureRelationId)
+	if (catalog == AccessMethodOperatorRelationId || catalog == AccessMethodProcedureRelationId ||
+		(access == OAT_POST_CREATE && catalog == ProcedureRelationId &&
+		 hash_support_members_of(object) != NIL))
 		CacheInvalidateRelcacheAll();
 	if ((access == OAT_POST_CREATE || access == OAT_POST_ALTER) && catalog == ProcedureRelationId &&
 		supports_aggregate(object))
