@@ -392,6 +392,19 @@ def settings_reach_the_replicas_before_a_library_is_loaded_and_after_set_role(c)
 
 
 @test
+def a_session_outlives_its_role_with_the_rights_of_public(c):
+    c.execute(1, """
+        CREATE ROLE expiring SUPERUSER; CREATE TABLE notice (id int PRIMARY KEY);
+        SELECT nodedb.place_table('notice', 2); GRANT ALL ON notice TO PUBLIC""")
+    with connect(c) as session:
+        session.execute("SET SESSION AUTHORIZATION expiring; INSERT INTO notice VALUES (1)")
+        c.execute(2, "DROP ROLE expiring")
+        session.execute("INSERT INTO notice VALUES (2); UPDATE notice SET id = 3 WHERE id = 1")
+        equal(session.value("SELECT sum(id) FROM notice"), "5")
+        fails("42501", session.execute, "SELECT count(*) FROM invoice")
+
+
+@test
 def a_tenant_that_is_known_at_run_time_uses_one_shard(c):
     with connect(c) as session:
         session.execute("SET app.tenant = 3; SET plan_cache_mode = force_generic_plan;"

@@ -205,9 +205,12 @@ static bool only_reads_rows(RemoteService service)
 		   service == REMOTE_SERVICE_MAINTENANCE || service == REMOTE_SERVICE_KEY_SEARCH;
 }
 
+/* A session outlives its role. No role can be named "public", so a branch gives it no privilege. */
 static const char *role_name(Oid role)
 {
-	return superuser_arg(role) ? "" : GetUserNameFromId(role, false);
+	const char *name = superuser_arg(role) ? "" : GetUserNameFromId(role, true);
+
+	return name != NULL ? name : "public";
 }
 
 static const char *current_role(void)
