@@ -620,6 +620,23 @@ def a_deferred_duplicate_of_a_global_key_can_be_removed_on_another_node(c):
 
 
 @test
+def a_queued_schema_change_gives_way_before_a_writer_passes_a_bulk_change(c):
+    """The writer would change a row that the bulk change has changed, and one would fail."""
+    for n, (first, second, third) in enumerate(((1, 2, 3), (3, 2, 1), (2, 1, 1), (1, 3, 1))):
+        make_counters(c, f"altered{n}")
+        make_counters(c, f"swept{n}", rows=300)
+        with Sessions(c) as s:
+            holder = s.on(first, f"BEGIN; UPDATE altered{n} SET n = 1 WHERE id = 1")
+            bulk = s.on(second, f"SET nodedb.bulk_keys = 100; BEGIN; UPDATE swept{n} SET n = 1")
+            changer = s.on(third)
+            changer.wait_for(holder, f"ALTER TABLE altered{n} ADD extra int")
+            holder.wait_for(bulk, f"UPDATE swept{n} SET n = n + 1 WHERE id = 290; COMMIT")
+            bulk.connection.send(f"UPDATE altered{n} SET n = 2 WHERE id = 2; COMMIT")
+            equal((bulk.outcome(), holder.outcome(), changer.outcome()), ("ok",) * 3, str(n))
+        equal(c.value(2, f"SELECT n FROM swept{n} WHERE id = 290"), "2")
+
+
+@test
 def a_writer_passes_several_share_requests(c):
     make_counters(c, "popular")
     share = "LOCK popular IN SHARE MODE; COMMIT"

@@ -277,6 +277,24 @@ static void a_waiter_that_a_pass_would_not_free_gets_none(void **state)
 	expect_verdicts("restart 11");
 }
 
+/* A pass of the bulk change 31 could end in a conflict. That of a table's queue cannot. */
+static void a_row_lock_is_passed_last(void **state)
+{
+	LockWait *bulk = add_wait(31, 1050, 1000);
+	LockEdge *to_request = add_edge(31, 11, 0);
+
+	(void) state;
+	add_wait(21, 1100, 1000);
+	add_edge(21, 31, LOCKS_EDGE_COARSE);
+	add_edge(11, 21, 0);
+	to_request->blocker_number = add_wait(11, 1200, 1000)->number = 3;
+	bulk->mode = KEY_REL_ROW_EXCLUSIVE;
+	expect_verdicts("restart 11");
+
+	to_request->flags = LOCKS_EDGE_COARSE;
+	expect_verdicts("pass 31");
+}
+
 /* The node that sees a reservation knows only the transaction ID of its owner. */
 static void a_blocker_can_be_named_by_its_transaction(void **state)
 {
@@ -443,6 +461,7 @@ int main(void)
 		KIT_TEST(an_incomplete_table_lock_is_restarted),
 		KIT_TEST(a_blocker_can_be_named_by_its_transaction),
 		KIT_TEST(a_waiter_that_a_pass_would_not_free_gets_none),
+		KIT_TEST(a_row_lock_is_passed_last),
 		KIT_TEST(a_request_that_restarts_between_the_rounds_makes_no_victim),
 		KIT_TEST(a_request_whose_number_is_not_published_yet_makes_no_victim),
 		KIT_TEST(an_upgrade_passes_the_request_that_waits_for_it),

@@ -27,8 +27,9 @@ typedef enum ArcKind
 	ARC_HARD = 2,
 	ARC_COARSE = 4,
 	ARC_PENDING = 8, /* to the owner of an incomplete table lock */
+	ARC_QUEUED = 16, /* to an earlier waiter for a table */
 	ARCS_HARD = ARC_LOCAL | ARC_HARD,
-	ARCS_ALL = 15
+	ARCS_ALL = 31
 } ArcKind;
 
 typedef struct Arc
@@ -216,6 +217,8 @@ static Arc arc_of(const LockGraph *before, const LockGraph *now, const LockWait 
 	if ((edge->flags & LOCKS_EDGE_ENDING) || before->edge_count == 0 ||
 		bsearch(edge, before->edges, before->edge_count, sizeof(LockEdge), compare_edges) == NULL)
 		arc.to = NONE;
+	else if ((edge->flags & LOCKS_EDGE_COARSE) && locks_is_table_mode(wait->mode))
+		arc.kind = ARC_QUEUED;
 	else if (edge->flags & LOCKS_EDGE_COARSE)
 		arc.kind = MUTANT(LOCKS_COARSE_CYCLE_FAILS) ? ARC_HARD : ARC_COARSE;
 	else if (arc.to != NONE && is_to_request(edge, &now->waits[arc.to]))
@@ -442,7 +445,7 @@ static uint32_t next_oldest(const Search *s)
 	return best;
 }
 
-/* Whether the waiter would still be in a cycle after it has passed its coarse locks. */
+/* Whether the waiter would still be in a cycle after it has passed its coarse locks or its queue. */
 static bool has_cycle_after_pass(Search *s, uint32_t waiter)
 {
 	for (uint32_t a = s->vertices[waiter].first_arc; a < s->vertices[waiter + 1].first_arc; a++)
@@ -454,6 +457,8 @@ static bool has_cycle_after_pass(Search *s, uint32_t waiter)
 /* The oldest waiter goes first, so that the outcome does not depend on the sessions' nodes. */
 static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 {
+	bool passes = kind != ARC_PENDING;
+
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
 		s->vertices[i].tried = false;
 	for (uint32_t i = next_oldest(s); i != NONE; i = next_oldest(s))
@@ -461,18 +466,18 @@ static void break_cycles_at(Locks *locks, Search *s, ArcKind kind)
 		Vertex *vertex = &s->vertices[i];
 
 		vertex->tried = true;
-		if (kind == ARC_COARSE && has_cycle_after_pass(s, i))
+		if (passes && has_cycle_after_pass(s, i))
 			continue;
 		for (uint32_t a = vertex->first_arc; !vertex->removed && a < vertex[1].first_arc; a++)
 		{
 			const Arc *arc = &s->arcs[a];
-			uint32_t yields = arc->kind == ARC_COARSE ? i : arc->to;
+			uint32_t yields = passes ? i : arc->to;
 
 			if (!is_usable(s, arc, kind) || !has_path(s, arc->to, i, ARCS_ALL, 0))
 				continue;
 			s->vertices[yields].removed = true;
 			locks__send_verdict(locks, &s->graph->waits[yields],
-								arc->kind == ARC_COARSE ? LOCKS_PASS : LOCKS_RESTART);
+								passes ? LOCKS_PASS : LOCKS_RESTART);
 		}
 	}
 }
@@ -487,10 +492,12 @@ static void break_soft_cycles(Locks *locks, Search *s)
 	for (uint32_t i = 0; i < s->graph->wait_count; i++)
 		s->vertices[i].removed |= s->vertices[i].tried;
 	/* A request that restarts would queue behind the same waiter again, so passing comes first. */
-	break_cycles_at(locks, s, ARC_COARSE);
+	break_cycles_at(locks, s, ARC_QUEUED);
 	if (server != NULL)
 		pass_upgrades(server, s);
 	break_cycles_at(locks, s, ARC_PENDING);
+	/* This comes last, because the two transactions may really conflict, and one would then fail. */
+	break_cycles_at(locks, s, ARC_COARSE);
 }
 
 void locks__deadlocks_resolve(Locks *locks, const LockGraph *before, const LockGraph *now)
