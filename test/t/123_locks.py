@@ -637,6 +637,28 @@ def a_queued_schema_change_gives_way_before_a_writer_passes_a_bulk_change(c):
 
 
 @test
+def a_schema_change_that_allows_writes_allows_those_that_are_certified_by_table(c):
+    make_counters(c, "loaded", rows=300)
+    c.execute(1, "CREATE TABLE rented (id int PRIMARY KEY, n int, during int4range,"
+                 " EXCLUDE USING gist (during WITH &&));"
+                 "INSERT INTO rented VALUES (1, 0, '[1,2)')")
+    for table in "loaded", "rented":
+        c.execute(1, f"ALTER TABLE {table} ADD CONSTRAINT positive CHECK (n >= 0) NOT VALID")
+        for n, change in enumerate((f"ALTER TABLE {table} VALIDATE CONSTRAINT positive",
+                                    f"COMMENT ON TABLE {table} IS 'busy'",
+                                    f"ALTER TABLE {table} SET (fillfactor = 90)"), 1):
+            with Sessions(c) as s:
+                changer = s.on(n, "BEGIN; " + change)
+                writer = s.on(2, "SET nodedb.bulk_keys = 100; SET lock_timeout = '10s'")
+                writer.run(f"UPDATE {table} SET n = {n * 10}")
+                writer.run(f"BEGIN; UPDATE {table} SET n = n + 1")
+                changer.wait_for(writer, f"UPDATE {table} SET n = n + 1 WHERE id = 1; COMMIT")
+                writer.run("COMMIT")
+                equal(changer.outcome(), "ok", change)
+            equal(c.value(3, f"SELECT n FROM {table} WHERE id = 1"), str(n * 10 + 2))
+
+
+@test
 def a_writer_passes_several_share_requests(c):
     make_counters(c, "popular")
     share = "LOCK popular IN SHARE MODE; COMMIT"

@@ -329,12 +329,14 @@ def a_table_lock_on_a_replica_follows_the_commits_of_a_node_without_the_rows(c):
 
 @test
 def a_deadlock_with_the_reservation_of_a_node_without_the_group_has_a_victim(c):
-    """A bulk change is certified by its table's key, which the schema change has reserved."""
+    """Many row locks are certified by their table's key, which the index build has reserved."""
     make_counters(c, "reserved", rows=300)
+    make_counters(c, "written")
     with Sessions(c) as s:
         bulk = s.on(1, "SET nodedb.bulk_keys = 100; SET nodedb.commit_timeout = '10min'; BEGIN;"
-                       " SELECT pg_advisory_xact_lock(8); UPDATE reserved SET n = 1")
-        changer = s.on(REMOTE, "BEGIN; ALTER TABLE reserved SET (fillfactor = 90)")
+                       " SELECT pg_advisory_xact_lock(8); SELECT FROM reserved FOR UPDATE;"
+                       " UPDATE written SET n = 1")
+        changer = s.on(REMOTE, "BEGIN; CREATE INDEX ON reserved (n)")
         changer.wait_for(bulk, "SELECT pg_advisory_xact_lock(8)")
         bulk.connection.send("COMMIT")
         outcomes = sorted((changer.outcome(), bulk.outcome()))

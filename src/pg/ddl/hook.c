@@ -281,7 +281,7 @@ run_replicated(UtilityCall *call, DdlCommand *c)
 	if (ddl_places(c->stmt))
 		parts_add_placement_key(KEY_REL_ACCESS_EXCLUSIVE);
 	for (int i = 0; i < list_length(c->relations); i++)
-		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_lock_mode(c, list_nth_oid(c->relations, i)));
+		writeset_relation_lock(list_nth_oid(c->relations, i), ddl_relation_key_mode(c, list_nth_oid(c->relations, i)));
 	if (c->rewritten != NIL || c->constants != NIL)
 	{
 		own_copy(call);

@@ -181,7 +181,7 @@ static RelationKey *relation_keys(const DdlCommand *c, uint32 *n)
 			keys[(*n)++] = (RelationKey){relid, in_one_group ? placement_group(relid) : 0,
 										 writeset_relation_hash(schema, name),
 										 KEY_REL_ACCESS_SHARE - AccessShareLock +
-											 ddl_relation_lock_mode(c, relid)};
+											 ddl_relation_key_mode(c, relid)};
 	}
 	return keys;
 }

@@ -208,6 +208,18 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 	}
 }
 
+/*
+ * SHARE UPDATE EXCLUSIVE would exclude the writers that are certified by the table's key in EXCLUSIVE
+ * mode (../session/commit_tables.c). Other schema changes are excluded by the schema lock, or by the
+ * table's definition key (confined.c).
+ */
+LOCKMODE ddl_relation_key_mode(const DdlCommand *c, Oid relid)
+{
+	LOCKMODE mode = ddl_relation_lock_mode(c, relid);
+
+	return mode == ShareUpdateExclusiveLock ? AccessShareLock : mode;
+}
+
 /* ---- schema changes ---- */
 
 static TableLockWait wait_of(const DdlCommand *c)

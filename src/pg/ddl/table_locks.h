@@ -6,8 +6,10 @@
 
 #include "ddl_internal.h"
 
-/* The mode of the command's lock on this relation, in its reservation and in its entry too. */
+/* The mode of the command's lock on this relation. */
 extern LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid);
+/* The mode of the relation's key, in the command's reservation and in its entry. */
+extern LOCKMODE ddl_relation_key_mode(const DdlCommand *c, Oid relid);
 /* Whether ddl_lock_relations() has anything to do. */
 extern bool ddl_locks_relations(const DdlCommand *c);
 /* Before a schema change reserves its relations. Returns true if it has taken a new lock. */

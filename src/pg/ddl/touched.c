@@ -66,7 +66,7 @@ static void
 lock_key(Oid relid)
 {
 	if (nodedb_relid_is_distributed(relid))
-		writeset_relation_lock(relid, ddl_relation_lock_mode(current, relid));
+		writeset_relation_lock(relid, ddl_relation_key_mode(current, relid));
 }
 
 /* The new rows of the catalogs are not visible yet: looked at when the command is done. */
@@ -474,7 +474,7 @@ finish_cluster(DdlCommand *c)
 		char	   *name = get_rel_name(lfirst_oid(lc));
 
 		if (name != NULL)
-			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, ddl_relation_lock_mode(c, lfirst_oid(lc)));
+			writeset_relation_lock_name(get_namespace_name(get_rel_namespace(lfirst_oid(lc))), name, ddl_relation_key_mode(c, lfirst_oid(lc)));
 	}
 	/* An extension's script names what it makes. And where a node has made the extension by hand before, nothing is made. */
 	if (ddl_is_extension(c->stmt))
