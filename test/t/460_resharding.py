@@ -557,6 +557,29 @@ def attaching_waits_for_the_readers_of_the_default_partition(c):
 
 
 @test
+def sharding_ends_a_cycle_through_the_earlier_locks_of_its_transaction(c):
+    """ATTACH PARTITION blocks the writers of the referenced table, and sharding its row locks."""
+    create_monthly(c, "posted")
+    make(c, "CREATE TABLE journal (id int PRIMARY KEY, n int); INSERT INTO journal VALUES (1, 0);"
+            "CREATE TABLE outside (id int PRIMARY KEY); INSERT INTO outside VALUES (1);"
+            "ALTER TABLE posted ADD FOREIGN KEY (id) REFERENCES journal;"
+            "CREATE TABLE later (LIKE posted)")
+    for node in c:
+        for write in "UPDATE journal SET n = 1", "DELETE FROM outside":
+            with Sessions(c) as s:
+                writer = s.on(node, "BEGIN; SET deadlock_timeout = '1h';"
+                                    " SELECT FROM journal FOR UPDATE")
+                admin = s.on(1, f"BEGIN; {UNDER_LOCK}; SET deadlock_timeout = '100ms';"
+                                " DELETE FROM outside; LOCK journal IN SHARE ROW EXCLUSIVE MODE")
+                writer.wait_for(admin, write)
+                admin.connection.send("ALTER TABLE posted ATTACH PARTITION later FOR VALUES IN (1)")
+                outcomes = admin.outcome(), writer.outcome()
+                equal(outcomes in (("ok", "40001"), ("40P01", "ok")), True,
+                      f"{write} on node {node}: {outcomes}")
+    make(c, "DROP TABLE posted, journal, outside, later")
+
+
+@test
 def lock_timeout_ends_a_replicas_wait_for_connected_tables(c):
     make(c, "CREATE TABLE head (id int PRIMARY KEY); CREATE TABLE tail (id int REFERENCES head)")
     with Session(c, 1, UNDER_LOCK) as session, Session(c, 2) as reader:

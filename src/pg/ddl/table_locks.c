@@ -289,6 +289,9 @@ typedef struct Locking
 	List *first; /* tables that are locked before the command's own list */
 	LOCKMODE first_mode;
 	LockAttempts attempts;
+	List *blocked;	 /* tables whose writers an earlier command of the transaction blocks */
+	Oid last_asked;	 /* the table at which an attempt has ended */
+	bool deadlocked; /* it has ended with a deadlock */
 	int failed_rounds;
 	List *yielded_at;  /* the children at which the command has given up its locks */
 	Oid awaited_child; /* the table that the command waits for with TABLE_LOCK_YIELD */
@@ -326,6 +329,14 @@ static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
 						lock_attempt_ms() * (1 + locking->failed_rounds / rounds_per_step));
 }
 
+/* To give up an attempt would not help a holder of the table that waits for an earlier lock. */
+static void prepare_wait(Locking *locking, Oid relid)
+{
+	locking->last_asked = relid;
+	if (locking->blocked != NIL)
+		lock_upgrade_fail_writers(relid, ExclusiveLock, locking->blocked);
+}
+
 static void lock_in_order(void *arg)
 {
 	Locking *locking = arg;
@@ -338,6 +349,7 @@ static void lock_in_order(void *arg)
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
+		prepare_wait(locking, lfirst_oid(cell));
 		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
 	}
 	foreach (cell, relids)
@@ -347,26 +359,53 @@ static void lock_in_order(void *arg)
 		/* Readers may continue: each node's shard builder, and any client during a script. */
 		if (IsA(c->stmt, CallStmt) || ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
+		prepare_wait(locking, lfirst_oid(cell));
 		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
 	}
 }
 
-static void lock_in_two_steps(void *arg)
+static void lock_as_upgrade(void *arg)
 {
 	lock_upgrade_run(lock_in_order, arg);
 }
 
 static bool ends_only_attempt(void *arg, const ErrorData *error)
 {
-	return error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED ||
-		   lock_attempts_may_retry(&((Locking *) arg)->attempts, error);
+	Locking *locking = arg;
+
+	locking->deadlocked = error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
+	return locking->deadlocked || lock_attempts_may_retry(&locking->attempts, error);
+}
+
+static bool is_attempt_timeout(void *arg, const ErrorData *error)
+{
+	return lock_attempts_may_retry(&((Locking *) arg)->attempts, error);
+}
+
+static bool lock_last_asked(void *arg)
+{
+	Locking *locking = arg;
+
+	(void) table_locks_acquire(locking->last_asked, ExclusiveLock, wait_of(locking->command));
+	return false;
+}
+
+static void await_last_asked(void *arg)
+{
+	(void) subtransaction_keep_if(lock_last_asked, arg);
 }
 
 static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
 {
+	bool upgrades = first_mode != ExclusiveLock || locking->blocked != NIL;
+
 	locking->first_mode = first_mode;
-	return subtransaction_try(first_mode == ExclusiveLock ? lock_in_order : lock_in_two_steps,
-							  ends_only_attempt, locking);
+	if (subtransaction_try(upgrades ? lock_as_upgrade : lock_in_order, ends_only_attempt, locking))
+		return true;
+	/* A deadlock without the attempt's locks would recur forever, so it fails the command. */
+	if (locking->deadlocked)
+		(void) subtransaction_try(await_last_asked, is_attempt_timeout, locking);
+	return false;
 }
 
 /*
@@ -385,6 +424,9 @@ static void lock_all_or_none(Locking *locking)
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
 		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
 			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
+	foreach (cell, locking->command->relations)
+		if (table_locks_local_mode(lfirst_oid(cell)) >= ShareLock)
+			locking->blocked = lappend_oid(locking->blocked, lfirst_oid(cell));
 	locking->attempts = lock_attempts_begin();
 	PG_TRY();
 	{
