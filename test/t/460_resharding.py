@@ -557,26 +557,48 @@ def attaching_waits_for_the_readers_of_the_default_partition(c):
 
 
 @test
-def sharding_ends_a_cycle_through_the_earlier_locks_of_its_transaction(c):
-    """ATTACH PARTITION blocks the writers of the referenced table, and sharding its row locks."""
+def a_new_partition_allows_row_locks_in_the_tables_that_it_references(c):
     create_monthly(c, "posted")
-    make(c, "CREATE TABLE journal (id int PRIMARY KEY, n int); INSERT INTO journal VALUES (1, 0);"
-            "CREATE TABLE outside (id int PRIMARY KEY); INSERT INTO outside VALUES (1);"
-            "ALTER TABLE posted ADD FOREIGN KEY (id) REFERENCES journal;"
-            "CREATE TABLE later (LIKE posted)")
+    make(c, "CREATE TABLE journal (id int PRIMARY KEY, n int); INSERT INTO journal VALUES (1, 0)",
+         "SELECT nodedb.create_distributed_table('journal', 'id', 3)",
+         "ALTER TABLE posted ADD FOREIGN KEY (id) REFERENCES journal")
     for node in c:
-        for write in "UPDATE journal SET n = 1", "DELETE FROM outside":
+        for name, command in (
+                ("made", "CREATE TABLE made PARTITION OF posted FOR VALUES IN (1)"),
+                ("joined", "CREATE TABLE joined (LIKE posted);"
+                           " ALTER TABLE posted ATTACH PARTITION joined FOR VALUES IN (1)")):
+            with Sessions(c) as s:
+                writer = s.on(node, "BEGIN; SELECT FROM journal FOR UPDATE")
+                admin = s.on(1, f"{UNDER_LOCK}; BEGIN; {command}")
+                writer.wait_for(admin, "UPDATE journal SET n = n + 1")
+                admin.run("COMMIT")
+                equal(writer.outcome(), "ok")
+                writer.run("INSERT INTO posted VALUES (1, 1); COMMIT")
+            equal(count_shards(c, name), [3])
+            fails("23503", c.execute, node, "DELETE FROM journal")
+            make(c, f"DROP TABLE {name}")
+    equal(c.value(2, "SELECT n FROM journal"), "6")
+    make(c, "DROP TABLE posted, journal")
+
+
+@test
+def sharding_ends_a_cycle_through_the_earlier_locks_of_its_transaction(c):
+    make(c, "CREATE TABLE outside (id int PRIMARY KEY); INSERT INTO outside VALUES (1), (2);"
+            "CREATE TABLE held (id int PRIMARY KEY REFERENCES outside, n int);"
+            "INSERT INTO held VALUES (1, 0)")
+    for node in c:
+        for write in "UPDATE held SET n = 1", "SELECT pg_advisory_xact_lock(5)":
             with Sessions(c) as s:
                 writer = s.on(node, "BEGIN; SET deadlock_timeout = '1h';"
-                                    " SELECT FROM journal FOR UPDATE")
+                                    " SELECT FROM held FOR UPDATE")
                 admin = s.on(1, f"BEGIN; {UNDER_LOCK}; SET deadlock_timeout = '100ms';"
-                                " DELETE FROM outside; LOCK journal IN SHARE ROW EXCLUSIVE MODE")
+                                " SELECT pg_advisory_xact_lock(5); LOCK held IN SHARE MODE")
                 writer.wait_for(admin, write)
-                admin.connection.send("ALTER TABLE posted ATTACH PARTITION later FOR VALUES IN (1)")
+                admin.connection.send("SELECT nodedb.create_distributed_table('held', 'id', 3)")
                 outcomes = admin.outcome(), writer.outcome()
                 equal(outcomes in (("ok", "40001"), ("40P01", "ok")), True,
                       f"{write} on node {node}: {outcomes}")
-    make(c, "DROP TABLE posted, journal, outside, later")
+    make(c, "DROP TABLE held, outside")
 
 
 @test

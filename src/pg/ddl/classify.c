@@ -1166,7 +1166,10 @@ classify_call(DdlCommand *c)
 		return;
 	tables = ddl_sharding_tables(stmt);
 	foreach(lc, tables)
-		add_relation(c, lfirst_oid(lc));
+		if (ddl_sharding_keeps_lock(ddl_sharded_table(stmt), lfirst_oid(lc)))
+			add_only_referenced(c, lfirst_oid(lc));
+		else
+			add_relation(c, lfirst_oid(lc));
 	c->retry_fresh = tables == NIL;
 	by_found(c);
 }

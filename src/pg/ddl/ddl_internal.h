@@ -106,6 +106,8 @@ extern void ddl_labels_register(const SecLabelStmt *stmt);
 /* ---- shard_call.c: CALL nodedb.shard_table(), the command of shards/ ---- */
 /* Oids of the tables that it locks; NIL: it is not here (yet). */
 extern List *ddl_sharding_tables(CallStmt *stmt);
+/* Whether the transaction's lock on that one of those tables is strong enough to shard `relid`. */
+extern bool ddl_sharding_keeps_lock(Oid relid, Oid table);
 /* The table that it shards, or InvalidOid. */
 extern Oid	ddl_sharded_table(CallStmt *stmt);
 /* The table, and what foreign keys of its partitions lock: both tables of each; those that refer to it before it, as their writers lock them. */

@@ -4,6 +4,7 @@
  */
 #include "ddl_internal.h"
 
+#include "locks/tables.h"
 #include "shard_lock.h"
 #include "shard_tree.h"
 #include "util/catalog_scan.h"
@@ -69,4 +70,16 @@ List *ddl_sharding_tables(CallStmt *stmt)
 			tables =
 				list_difference_oid(tables, find_inheritance_children(lfirst_oid(cell), NoLock));
 	return tables;
+}
+
+/*
+ * A table's first shards only add foreign keys to the connected tables. The command that creates or
+ * attaches a partition has locked them for that, and an upgrade would deadlock with their row locks.
+ */
+bool ddl_sharding_keeps_lock(Oid relid, Oid table)
+{
+	return table != relid && get_rel_relkind(relid) == RELKIND_RELATION &&
+		   ddl_relation_scope(relid) == DDL_CLUSTER &&
+		   table_locks_local_mode(table) == ShareRowExclusiveLock &&
+		   !list_member_oid(ddl_shards_visible_ancestors(relid), table);
 }

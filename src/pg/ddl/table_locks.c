@@ -330,11 +330,11 @@ static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
 }
 
 /* To give up an attempt would not help a holder of the table that waits for an earlier lock. */
-static void prepare_wait(Locking *locking, Oid relid)
+static void prepare_wait(Locking *locking, Oid relid, LOCKMODE mode)
 {
 	locking->last_asked = relid;
 	if (locking->blocked != NIL)
-		lock_upgrade_fail_writers(relid, ExclusiveLock, locking->blocked);
+		lock_upgrade_fail_writers(relid, mode, locking->blocked);
 }
 
 static void lock_in_order(void *arg)
@@ -349,7 +349,7 @@ static void lock_in_order(void *arg)
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
-		prepare_wait(locking, lfirst_oid(cell));
+		prepare_wait(locking, lfirst_oid(cell), locking->first_mode);
 		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
 	}
 	foreach (cell, relids)
@@ -357,9 +357,11 @@ static void lock_in_order(void *arg)
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
 		/* Readers may continue: each node's shard builder, and any client during a script. */
-		if (IsA(c->stmt, CallStmt) || ddl_is_extension(c->stmt))
+		if (IsA(c->stmt, CallStmt))
+			mode = Min(mode, ExclusiveLock);
+		else if (ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
-		prepare_wait(locking, lfirst_oid(cell));
+		prepare_wait(locking, lfirst_oid(cell), mode);
 		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
 	}
 }
@@ -422,7 +424,8 @@ static void lock_all_or_none(Locking *locking)
 	ListCell *cell;
 
 	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
-		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER)
+		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER &&
+			!list_member_oid(locking->command->only_referenced, lfirst_oid(cell)))
 			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
 	foreach (cell, locking->command->relations)
 		if (table_locks_local_mode(lfirst_oid(cell)) >= ShareLock)
