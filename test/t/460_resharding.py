@@ -582,6 +582,29 @@ def a_new_partition_allows_row_locks_in_the_tables_that_it_references(c):
 
 
 @test
+def a_partition_that_is_added_during_sharding_fails_no_writer(c):
+    make(c, "CREATE TABLE head (id int PRIMARY KEY);"
+            "CREATE TABLE line (id int REFERENCES head, month int) PARTITION BY LIST (month);"
+            "CREATE TABLE early PARTITION OF line FOR VALUES IN (1)")
+    with Sessions(c) as s:
+        admin = s.on(1, "SET nodedb.stop_at = 'shards-step'")
+        admin.connection.send("SELECT nodedb.create_distributed_table('line', 'id', 3)")
+        stopped(c, 1, "shards-step")
+        c.execute(2, "CREATE TABLE late PARTITION OF line FOR VALUES IN (2)")
+        writer = s.on(2, "BEGIN; INSERT INTO head VALUES (1)")
+        release(c, 1, "shards-step")
+        poll("a wait for the writer", lambda: c.execute(
+            2, "SELECT FROM nodedb.locks WHERE blocker_node = 2 AND blocker_pid = $1", writer.pid))
+        writer.run("INSERT INTO line VALUES (1, 2); COMMIT")
+        stopped(c, 1, "shards-step")
+        release(c, 1, "shards-step")
+        equal(admin.outcome(), "ok")
+    equal(count_shards(c, "early", "late"), [3, 3])
+    equal(c.value(3, "SELECT count(*) FROM late"), "1")
+    make(c, "DROP TABLE line, head")
+
+
+@test
 def sharding_ends_a_cycle_through_the_earlier_locks_of_its_transaction(c):
     make(c, "CREATE TABLE outside (id int PRIMARY KEY); INSERT INTO outside VALUES (1), (2);"
             "CREATE TABLE held (id int PRIMARY KEY REFERENCES outside, n int);"
@@ -589,15 +612,15 @@ def sharding_ends_a_cycle_through_the_earlier_locks_of_its_transaction(c):
     for node in c:
         for write in "UPDATE held SET n = 1", "SELECT pg_advisory_xact_lock(5)":
             with Sessions(c) as s:
-                writer = s.on(node, "BEGIN; SET deadlock_timeout = '1h';"
+                writer = s.on(node, "BEGIN; SET deadlock_timeout = '1ms';"
                                     " SELECT FROM held FOR UPDATE")
                 admin = s.on(1, f"BEGIN; {UNDER_LOCK}; SET deadlock_timeout = '100ms';"
                                 " SELECT pg_advisory_xact_lock(5); LOCK held IN SHARE MODE")
                 writer.wait_for(admin, write)
                 admin.connection.send("SELECT nodedb.create_distributed_table('held', 'id', 3)")
-                outcomes = admin.outcome(), writer.outcome()
-                equal(outcomes in (("ok", "40001"), ("40P01", "ok")), True,
-                      f"{write} on node {node}: {outcomes}")
+                postgres_decides = node == 1 and "advisory" in write
+                equal((admin.outcome(), writer.outcome()),
+                      ("40P01", "ok") if postgres_decides else ("ok", "40001"), f"{write}, {node}")
     make(c, "DROP TABLE held, outside")
 
 

@@ -325,16 +325,19 @@ static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
 {
 	int rounds_per_step = holds_a_table ? 8 : 1;
 
-	lock_attempts_limit(&locking->attempts,
-						lock_attempt_ms() * (1 + locking->failed_rounds / rounds_per_step));
+	if (locking->blocked == NIL)
+		lock_attempts_limit(&locking->attempts,
+							lock_attempt_ms() * (1 + locking->failed_rounds / rounds_per_step));
 }
 
 /* To give up an attempt would not help a holder of the table that waits for an earlier lock. */
-static void prepare_wait(Locking *locking, Oid relid, LOCKMODE mode)
+static TableLockWait prepare_wait(Locking *locking, Oid relid, LOCKMODE mode)
 {
 	locking->last_asked = relid;
-	if (locking->blocked != NIL)
-		lock_upgrade_fail_writers(relid, mode, locking->blocked);
+	if (locking->blocked == NIL)
+		return wait_of(locking->command);
+	lock_upgrade_fail_writers(relid, mode, locking->blocked);
+	return TABLE_LOCK_INSIST;
 }
 
 static void lock_in_order(void *arg)
@@ -349,8 +352,9 @@ static void lock_in_order(void *arg)
 	foreach (cell, locking->first)
 	{
 		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
-		prepare_wait(locking, lfirst_oid(cell), locking->first_mode);
-		locking->any |= table_locks_acquire(lfirst_oid(cell), locking->first_mode, wait_of(c));
+		locking->any |=
+			table_locks_acquire(lfirst_oid(cell), locking->first_mode,
+								prepare_wait(locking, lfirst_oid(cell), locking->first_mode));
 	}
 	foreach (cell, relids)
 	{
@@ -361,8 +365,8 @@ static void lock_in_order(void *arg)
 			mode = Min(mode, ExclusiveLock);
 		else if (ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
-		prepare_wait(locking, lfirst_oid(cell), mode);
-		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
+		locking->any |=
+			acquire(locking, lfirst_oid(cell), mode, prepare_wait(locking, lfirst_oid(cell), mode));
 	}
 }
 
@@ -418,6 +422,8 @@ static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
  * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
  * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
  * that the command waits for next. Taking SHARE ROW EXCLUSIVE first does the opposite.
+ *
+ * If the transaction blocks one of the tables' writers already, it waits without giving way.
  */
 static void lock_all_or_none(Locking *locking)
 {

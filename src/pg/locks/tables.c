@@ -106,7 +106,9 @@ static bool describe_request(TableRequest *request)
 	request->note.group = placement_group(request->relid);
 	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
 	/* An older node's deadlock detector would find no victim in such a command's cycle. */
-	request->note.upgrades = request->wait == TABLE_LOCK_UPGRADE && cluster_runs_0_7();
+	request->note.upgrades =
+		(request->wait == TABLE_LOCK_UPGRADE || request->wait == TABLE_LOCK_INSIST) &&
+		cluster_runs_0_7();
 	return !lock_owner_has(&request->spec);
 }
 
@@ -309,6 +311,14 @@ static void pause_politely(int attempts)
 	}
 }
 
+/* Returns 0 for the session's own. */
+static uint32 deadlock_timeout_of(TableLockWait wait)
+{
+	if (wait == TABLE_LOCK_YIELD)
+		return LOCKS_YIELDING;
+	return wait == TABLE_LOCK_INSIST && cluster_runs_0_7() ? LOCKS_PREFERRED : 0;
+}
+
 static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, TableLockWait wait)
 {
 	TableRequest request = {.relid = relid, .mode = mode, .local_mode = local_mode, .wait = wait};
@@ -321,7 +331,7 @@ static bool acquire_in_modes(Oid relid, LOCKMODE mode, LOCKMODE local_mode, Tabl
 									  .number = lock_owner_next_number(),
 									  .mode = request.spec.mode,
 									  .table = request.spec.table,
-									  .timeout_ms = wait == TABLE_LOCK_YIELD ? LOCKS_YIELDING : 0});
+									  .timeout_ms = deadlock_timeout_of(wait)});
 	for (int attempts = 1; !request.locked; attempts++)
 	{
 		request.attempt_ms = polite_attempt_ms(attempts);

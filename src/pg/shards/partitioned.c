@@ -123,13 +123,11 @@ List *partitioned_find_pending(const Sharding *root)
 	return pending;
 }
 
-void partitioned_finish(const Sharding *root)
+static void shard_pending(const Sharding *root)
 {
 	Sharding layout = *root;
 	ListCell *cell;
 
-	/* This takes the schema lock, so no partition can be added after the search below. */
-	write_label(root);
 	if (root->column != NULL)
 		(void) copy_sibling(root->relid, &layout);
 	foreach (cell, partitioned_find_pending(&layout))
@@ -137,6 +135,15 @@ void partitioned_finish(const Sharding *root)
 		layout.relid = lfirst_oid(cell);
 		ddl_shards_issue(&layout);
 	}
+}
+
+void partitioned_finish(const Sharding *root)
+{
+	/* Sharding can give way to writers only while the transaction holds no lock on the table. */
+	shard_pending(root);
+	/* This takes the schema lock, so no partition can be added after the next search. */
+	write_label(root);
+	shard_pending(root);
 }
 
 /* ---- later partitions ---- */
