@@ -659,6 +659,27 @@ def a_schema_change_that_allows_writes_allows_those_that_are_certified_by_table(
 
 
 @test
+def attaching_a_partition_gives_way_to_a_writer_of_a_referenced_table(c):
+    """PostgreSQL's lock on the partitioned table would not block the writer."""
+    make_counters(c, "payer")
+    c.execute(1, """
+        CREATE TABLE payment (payer int REFERENCES payer, day int) PARTITION BY LIST (day);
+        CREATE TABLE day0 PARTITION OF payment FOR VALUES IN (0);
+        CREATE TABLE day1 (LIKE payment)""")
+    attach = "ALTER TABLE payment ATTACH PARTITION day1 FOR VALUES IN (1)"
+    writes = "UPDATE payer SET n = 1", "INSERT INTO payment VALUES (1, 0)"
+    for has_default in False, True:
+        if has_default:
+            c.execute(1, "CREATE TABLE other_days PARTITION OF payment DEFAULT")
+        for node, (first, second) in itertools.product((1, 2), (writes, writes[::-1])):
+            with Sessions(c) as s:
+                writer, admin = s.on(node, "BEGIN; " + first), s.on(1, "BEGIN")
+                admin.wait_for(writer, attach)
+                writer.run(second + "; COMMIT")
+                equal(admin.outcome(), "ok", f"{first} on node {node}")
+
+
+@test
 def a_writer_passes_several_share_requests(c):
     make_counters(c, "popular")
     share = "LOCK popular IN SHARE MODE; COMMIT"

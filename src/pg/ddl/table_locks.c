@@ -298,11 +298,21 @@ typedef struct Locking
 	bool any;
 } Locking;
 
-/* PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. */
+static bool attaches_partition(const DdlCommand *c)
+{
+	return IsA(c->stmt, AlterTableStmt) &&
+		   linitial_node(AlterTableCmd, ((AlterTableStmt *) c->stmt)->cmds)->subtype ==
+			   AT_AttachPartition;
+}
+
+/*
+ * PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. Nor may any
+ * wait of ATTACH PARTITION, whose lock on the parent is stronger than PostgreSQL's.
+ */
 static bool may_be_additional(const DdlCommand *c, Oid relid)
 {
 	return (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
-		   has_superclass(relid);
+		   attaches_partition(c) || has_superclass(relid);
 }
 
 static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
@@ -501,8 +511,6 @@ static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt
 	Oid parent;
 	Oid partition;
 
-	if (linitial_node(AlterTableCmd, stmt->cmds)->subtype != AT_AttachPartition)
-		return false;
 	parent = RangeVarGetRelid(stmt->relation, NoLock, true);
 	partition = get_default_partition_oid(parent);
 	if (!list_member_oid(c->relations, parent) || !list_member_oid(c->relations, partition))
@@ -518,13 +526,29 @@ static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt
 	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 }
 
+/* The table at which the command has last given way comes first, as it does for the writers. */
+static void lock_for_attach(Locking *locking)
+{
+	const DdlCommand *c = locking->command;
+
+	for (int i = list_length(locking->yielded_at) - 1; i >= 0; i--)
+	{
+		Oid relid = list_nth_oid(locking->yielded_at, i);
+
+		if (!has_superclass(relid))
+			locking->any |=
+				acquire(locking, relid, ddl_relation_lock_mode(c, relid), TABLE_LOCK_QUEUE);
+	}
+	locking->any |= lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
+}
+
 static void lock_for_command(void *arg)
 {
 	Locking *locking = arg;
-	const DdlCommand *c = locking->command;
 
-	locking->any = IsA(c->stmt, AlterTableStmt) && wait_of(c) == TABLE_LOCK_QUEUE &&
-				   lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
+	locking->any = false;
+	if (wait_of(locking->command) == TABLE_LOCK_QUEUE && attaches_partition(locking->command))
+		lock_for_attach(locking);
 	lock_in_order(locking);
 }
 
