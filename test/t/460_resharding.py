@@ -582,6 +582,20 @@ def a_new_partition_allows_row_locks_in_the_tables_that_it_references(c):
 
 
 @test
+def a_new_empty_partition_fails_no_older_snapshot(c):
+    create_monthly(c, "daily")
+    make(c, "INSERT INTO daily VALUES (1, 0)")
+    other = "SELECT FROM account LIMIT 1"
+    with Sessions(c) as s:
+        readers = [s.on(node, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {other}") for node in c]
+        make(c, "CREATE TABLE today PARTITION OF daily FOR VALUES IN (1)",
+             "INSERT INTO daily SELECT generate_series(1, 9), 1")
+        equal([reader.run("SELECT count(*) FROM daily") for reader in readers], [[("1",)]] * 3)
+    equal(count_shards(c, "today"), [3])
+    make(c, "DROP TABLE daily")
+
+
+@test
 def a_partition_that_is_added_during_sharding_fails_no_writer(c):
     make(c, "CREATE TABLE head (id int PRIMARY KEY);"
             "CREATE TABLE line (id int REFERENCES head, month int) PARTITION BY LIST (month);"

@@ -842,14 +842,15 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 		ddl_shards_raise_changed(p.relid);
 	rel = table_open(p.relid, NoLock);
 	CheckTableNotInUse(rel, "nodedb.shard_table()");
-	is_new_and_empty = !apply_active && rel->rd_createSubid != InvalidSubTransactionId && rel->rd_rel->relkind == RELKIND_RELATION &&
+	is_new_and_empty = rel->rd_createSubid != InvalidSubTransactionId && rel->rd_rel->relkind == RELKIND_RELATION &&
 		RelationGetNumberOfBlocks(rel) == 0;
 	table_close(rel, NoLock);
 	damaged = damage_any_listed(find_all_inheritors(p.relid, AccessExclusiveLock, NULL));
 	prepared = prepared && ddl_shards_finish();
 	rows = prepared ? ROWS_PREPARED : ddl_in_branch ? ROWS_LEFT : ROWS_HERE;
 	STOP_EVENT("shards-taken");
-	resharded_note();
+	if (!is_new_and_empty)
+		resharded_note();
 	estimates = prepared ? estimates_save(p.relid) : NULL;
 
 	caller = rights_of_nodedb(rights_search_path());	/* who has the table may lack rights to its schema */
@@ -862,7 +863,7 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 		hidden_keys_after_sharding(p.relid);
 	}
 	gather_drop_remote_rows(p.relid);
-	resharded_note_done(p.relid, !is_new_and_empty);
+	resharded_note_done(p.relid, apply_active || !is_new_and_empty);
 	if (estimates != NULL)
 		estimates_restore(estimates, &p);
 	rights_back(&caller);
