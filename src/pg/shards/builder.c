@@ -16,6 +16,7 @@
 #include "queue.h"
 #include "locks/waiting.h"
 #include "state/member/cluster_version.h"
+#include "state/replica/move_state.h"
 #include "state/replica/replicas.h"
 #include "state/worker/background.h"
 
@@ -364,9 +365,9 @@ build(const ShardsJob *job)
 	hand_over(c);
 }
 
-/* False: once more may do. */
+/* False: once more may do. An attempt that has blocked a replica's move is never the last. */
 static bool
-try_build(const ShardsJob *job, MemoryContext context, bool last)
+try_build(const ShardsJob *job, MemoryContext context, bool last, bool *blocked_move)
 {
 	volatile bool done = true;
 
@@ -383,11 +384,12 @@ try_build(const ShardsJob *job, MemoryContext context, bool last)
 		if (!is_unwanted())
 			EmitErrorReport();
 		FlushErrorState();
+		*blocked_move = IsTransactionOrTransactionBlock() && move_is_blocked_by_self();
 		AbortCurrentTransaction();
 		forget_files();
 		MemoryContextSwitchTo(context);
 		error->message = worker_session_failure(error);
-		done = last || WORKER_SESSION_HIT_LIMIT(error->sqlerrcode);
+		done = (last && !*blocked_move) || WORKER_SESSION_HIT_LIMIT(error->sqlerrcode);
 		SpinLockAcquire(&shards_shared->lock);
 		if (shards_shared->phase != SHARDS_DONE)
 			shards_shared->phase = done ? SHARDS_FAILED : SHARDS_STARTING;
@@ -411,6 +413,7 @@ nodedb_shard_builder_main(Oid database, MemoryContext context)
 {
 	ShardsJob	job;
 	bool		first;
+	bool		blocked_move = false;
 	uint64		moves = replicas_change_count();
 
 	if (MyBgworkerEntry->bgw_extra[0] != '\0')
@@ -435,11 +438,11 @@ nodedb_shard_builder_main(Oid database, MemoryContext context)
 	if (job.session[0] != '\0')
 	{
 		pgstat_report_activity(STATE_RUNNING, psprintf("preparing shards of table \"%s.%s\"", job.schema, job.table));
-		for (int tries = 1; !try_build(&job, context, tries == TRIES); tries++)
+		for (int tries = 1; !try_build(&job, context, tries == TRIES, &blocked_move); tries++)
 		{
 			MemoryContextReset(context);
 			sleep_ms(100);
-			if (moves != replicas_change_count())
+			if (blocked_move || moves != replicas_change_count())
 				tries = 0;		/* it has given way to the mover */
 			moves = replicas_change_count();
 		}
