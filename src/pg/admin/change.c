@@ -14,7 +14,9 @@
 #include "state/member/serving.h"
 #include "shmem.h"
 #include "state/member/zone.h"
+#include "util/unused_snapshot.h"
 
+#include "access/xact.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
@@ -92,12 +94,16 @@ static NdNodeId node_argument(FunctionCallInfo fcinfo, int arg)
 	return nodedb_shared->self;
 }
 
+/* A node's clients can be queued behind a concurrent index build, so that must not wait for this. */
 static void sleep_until_next_poll(void)
 {
 	CHECK_FOR_INTERRUPTS();
+	if (!IsTransactionBlock()) /* later statements might use the snapshot */
+		unused_snapshot_release_waiters();
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);
+	unused_snapshot_declare(false);
 }
 
 /* ---- drain ---- */
