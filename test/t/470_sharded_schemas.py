@@ -15,6 +15,7 @@ import threading
 
 from harness import (Cluster, Error, equal, fails, fixture, long_test, main, poll, same_everywhere,
                      setup, skip, test)
+from lock_sessions import Sessions
 from scenario import Session, release, same_schema, stopped, wait_until_blocked
 from cluster import BIN
 from manual import ROOT
@@ -953,6 +954,31 @@ def a_writer_of_a_partition_does_not_deadlock_with_a_change_of_its_parent(c):
                 interleave(node, command)
             fails("40P01", interleave, node, "ALTER TABLE log ADD n int", "LOCK ONLY log")
         c.execute(1, "DROP TABLE yields.log")
+
+
+@test
+def dropping_a_foreign_key_locks_the_referenced_table_before_its_shards(c):
+    c.execute(1, """
+        CREATE SCHEMA freed; SET search_path = freed;
+        CREATE TABLE owner (id int PRIMARY KEY, n int); INSERT INTO owner VALUES (1, 0);
+        CREATE TABLE log (owner int REFERENCES owner, d int) PARTITION BY LIST (d);
+        CREATE TABLE old PARTITION OF log FOR VALUES IN (1);
+        CREATE TABLE note (owner int REFERENCES owner)""")
+    c.execute(1, "SELECT nodedb.create_distributed_table('freed.owner', 'id', 8)")
+    for shard_count in 16, 4, 16:
+        c.execute(1, "VACUUM pg_depend, pg_constraint")  # later rows fill the gaps
+        c.execute(1, "SELECT nodedb.change_shard_count('freed.owner', $1)", shard_count)
+        for command in "DROP TABLE note", "ALTER TABLE log DETACH PARTITION old":
+            with Sessions(c) as s:
+                writer = s.on(2, "BEGIN; UPDATE freed.owner SET n = 1 WHERE id = 1")
+                changer = s.on(1, "BEGIN; SET search_path = freed")
+                changer.wait_for(writer, command)
+                equal([wait[1] for wait in changer.waits_shown()], ["freed.owner"], command)
+                equal(c.execute(1, "SELECT relation::regclass FROM pg_locks WHERE pid = $1 AND"
+                                " relation::regclass::text ~ 'owner_[0-9]+$'", changer.pid), [])
+                writer.run("UPDATE freed.owner SET n = 2; COMMIT")
+                equal(changer.outcome(), "ok", command)
+    c.execute(1, "DROP SCHEMA freed CASCADE")
 
 
 @test

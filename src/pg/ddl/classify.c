@@ -1302,11 +1302,12 @@ as_set(List *relids)
 static void
 merge_relations(DdlCommand *c)
 {
+	List	   *reached = ddl_ancestors_first(c->dependents);	/* the catalogs list them in any order */
 	List	   *strong = c->scope != DDL_CLUSTER ? list_copy(c->relations)
-		: IsA(c->stmt, DropStmt) ? list_concat_copy(c->dependents, c->relations) : list_concat_copy(c->relations, c->dependents);
+		: IsA(c->stmt, DropStmt) ? list_concat_copy(reached, c->relations) : list_concat_copy(c->relations, reached);
 
 	c->checked = as_set(list_concat(c->relations, c->only_referenced));
-	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, c->partners), strong);
+	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, ddl_ancestors_first(c->partners)), strong);
 	c->as_named = list_concat(strong, c->only_referenced);
 	c->relations = as_set(list_copy(c->as_named));
 }

@@ -133,6 +133,35 @@ List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command)
 		&object, command->subtype == AT_AlterColumnType ? DROP_CASCADE : command->behavior);
 }
 
+static List *add_after_ancestors(List *ordered, HTAB *missing, Oid relid)
+{
+	Oid parent = shard_tree_parent(relid);
+
+	if (OidIsValid(parent))
+		ordered = add_after_ancestors(ordered, missing, parent);
+	if (hash_search(missing, &relid, HASH_REMOVE, NULL) != NULL)
+		ordered = lappend_oid(ordered, relid);
+	return ordered;
+}
+
+List *ddl_ancestors_first(const List *relids)
+{
+	HTAB *missing;
+	List *ordered = NIL;
+	ListCell *cell;
+
+	if (relids == NIL)
+		return NIL;
+	missing = hash_table_create("nodedb lock order", list_length(relids), sizeof(Oid), sizeof(Oid),
+								CurrentMemoryContext);
+	foreach (cell, relids)
+		(void) hash_search(missing, &lfirst_oid(cell), HASH_ENTER, NULL);
+	foreach (cell, relids)
+		ordered = add_after_ancestors(ordered, missing, lfirst_oid(cell));
+	hash_destroy(missing);
+	return ordered;
+}
+
 static void add_type_user(TypeUsers *users, const FormData_pg_depend *dependency)
 {
 	Oid type = dependency->classid == TypeRelationId ? dependency->objid : InvalidOid;

@@ -17,6 +17,9 @@ extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior b
 /* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
 extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
 
+/* The same relations without repeats, and each after its listed ancestors, as queries lock them. */
+extern List *ddl_ancestors_first(const List *relids);
+
 typedef struct TypeUsers
 {
 	List *types;  /* the type, followed by the domains, arrays, ranges and rows that contain it */
