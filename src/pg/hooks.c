@@ -29,6 +29,7 @@
 #include "state/member/conversion.h"
 #include "state/replica/resharded.h"
 #include "shmem.h"
+#include "util/unused_snapshot.h"
 
 /* Kerberos' headers are not needed, and Port has the same layout without them. */
 #undef ENABLE_GSS
@@ -273,6 +274,7 @@ static void inner_relation_info(PlannerInfo *root, Oid relid, bool is_parent, Re
 		earlier.relation_info(root, relid, is_parent, rel);
 	tenant_relation_info(root, relid, is_parent, rel);		/* prunes the other shards */
 	index_aside_relation_info(root, relid, is_parent, rel); /* hides indexes that are set aside */
+	unused_snapshot_limit_indexes(root, rel);				/* hides those that may lack rows */
 	remote_relation_info(root, relid, is_parent, rel);		/* limits scans of remote tables */
 	pushdown_relation_info(root, relid, is_parent, rel);	/* enables partitionwise plans */
 	subplans_relation_info(root, relid, is_parent, rel);	/* keeps subplans from being lost */

@@ -145,6 +145,30 @@ def start_blocked_drain(c, blocker, administrator):
 
 
 @test
+def index_build_passes_the_caller_of_a_drain_whose_snapshot_then_ignores_the_index(c):
+    """The drained node's clients may be queued behind that build."""
+    make(c, """
+        CREATE TABLE built AS SELECT generate_series(1, 10) n;
+        CREATE FUNCTION count_built() RETURNS bigint STABLE SET enable_seqscan = off
+            LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM built WHERE n > 0); END'""")
+    for left, begin in zip((10, 9, 8), ("SELECT", "BEGIN", "BEGIN ISOLATION LEVEL SERIALIZABLE")):
+        with c.connect(2) as client, c.connect(1) as admin, c.connect(3) as builder:
+            client.execute("BEGIN")
+            admin.execute(begin)
+            admin.send("SELECT nodedb.drain_node(2), count_built()")
+            poll("the drain", lambda: c.value(
+                1, "SELECT state FROM nodedb.health WHERE node_id = 2") == "draining")
+            c.execute(1, "DELETE FROM built WHERE n = $1", left)
+            builder.execute("SET statement_timeout = '20s'")
+            builder.execute("CREATE INDEX CONCURRENTLY fresh ON built (n)")
+            client.close()
+            equal(admin.result(SECONDS)[0][1], str(left), begin)
+        c.execute(1, "SELECT nodedb.resume_node(2)")
+        c.wait_ready()
+        make(c, "DROP INDEX fresh")
+
+
+@test
 def canceled_drain_is_undone(c):
     with Session(c, 2) as blocker, Session(c, 1) as administrator:
         start_blocked_drain(c, blocker, administrator)

@@ -282,24 +282,6 @@ def a_move_lets_a_reindex_pass_that_was_already_waiting_for_the_caller(c):
 
 
 @test
-def a_call_that_waits_for_a_drain_does_not_block_a_concurrent_index_build(c):
-    """The drained node's clients may be queued behind that build."""
-    c.execute(1, "CREATE TABLE built (id int PRIMARY KEY, n int)")
-    with c.connect(2) as client, c.connect(1) as admin, c.connect(3) as builder:
-        client.execute("BEGIN")
-        admin.send("SELECT nodedb.drain_node(2)")
-        poll("the drain", lambda: c.value(
-            1, "SELECT state FROM nodedb.health WHERE node_id = 2") == "draining")
-        builder.execute("SET statement_timeout = '20s'")
-        builder.execute("CREATE INDEX CONCURRENTLY ON built (n)")
-        equal(admin.waiting(), True)
-        client.close()
-        admin.result(60)
-    c.execute(1, "SELECT nodedb.resume_node(2)")
-    c.wait_ready()
-
-
-@test
 def the_views_do_not_wait_for_a_schema_change(c):
     arrange(c)
     c.execute(1, "CREATE TABLE wide (id int PRIMARY KEY, body text)")

@@ -16,7 +16,6 @@
 #include "state/member/zone.h"
 #include "util/unused_snapshot.h"
 
-#include "access/xact.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
@@ -98,8 +97,7 @@ static NdNodeId node_argument(FunctionCallInfo fcinfo, int arg)
 static void sleep_until_next_poll(void)
 {
 	CHECK_FOR_INTERRUPTS();
-	if (!IsTransactionBlock()) /* later statements might use the snapshot */
-		unused_snapshot_release_waiters();
+	unused_snapshot_release_waiters();
 	(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS,
 					 PG_WAIT_EXTENSION);
 	ResetLatch(MyLatch);

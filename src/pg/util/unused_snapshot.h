@@ -6,24 +6,17 @@
 
 #include "compat.h"
 
-#include "storage/proc.h"
+#include "nodes/pathnodes.h"
 
-/* Say that the process reads no table of its database. The transaction's end resets this too. */
-static inline void unused_snapshot_declare(bool is_unused)
-{
-	LWLockAcquire(ProcArrayLock, LW_EXCLUSIVE);
-	if (is_unused)
-		MyProc->statusFlags |= PROC_IN_SAFE_IC;
-	else
-		MyProc->statusFlags &= ~PROC_IN_SAFE_IC;
-	ProcGlobal->statusFlags[MyProc->pgxactoff] = MyProc->statusFlags;
-	LWLockRelease(ProcArrayLock);
-}
+/* While this is set, builds ignore the process's snapshot. The transaction's end resets it too. */
+extern void unused_snapshot_declare(bool is_unused);
 
 /*
  * Declare that, and wake the builds that are waiting already. Call this repeatedly during a long
  * wait. It does nothing if the statement, such as INSERT ... SELECT, may still write to a table.
  */
 extern void unused_snapshot_release_waiters(void);
+/* For the planner: hides the indexes that have passed this transaction's snapshot. */
+extern void unused_snapshot_limit_indexes(PlannerInfo *root, RelOptInfo *rel);
 
 #endif
