@@ -151,7 +151,7 @@ def index_build_passes_the_caller_of_a_drain_whose_snapshot_then_ignores_the_ind
         CREATE TABLE built AS SELECT generate_series(1, 10) n;
         CREATE FUNCTION count_built() RETURNS bigint STABLE SET enable_seqscan = off
             LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM built WHERE n > 0); END'""")
-    for left, begin in zip((10, 9, 8), ("SELECT", "BEGIN", "BEGIN ISOLATION LEVEL SERIALIZABLE")):
+    for left, begin in (10, "SELECT"), (9, "BEGIN"):
         with c.connect(2) as client, c.connect(1) as admin, c.connect(3) as builder:
             client.execute("BEGIN")
             admin.execute(begin)
@@ -166,6 +166,25 @@ def index_build_passes_the_caller_of_a_drain_whose_snapshot_then_ignores_the_ind
         c.execute(1, "SELECT nodedb.resume_node(2)")
         c.wait_ready()
         make(c, "DROP INDEX fresh")
+
+
+@test
+def index_build_waits_for_the_caller_of_a_drain_whose_snapshot_has_other_users(c):
+    make(c, "CREATE TABLE scanned (id int PRIMARY KEY)")
+    for begin in ("BEGIN; DECLARE k CURSOR FOR SELECT FROM scanned WHERE id > 0",
+                  "BEGIN; SELECT pg_export_snapshot()", "BEGIN ISOLATION LEVEL REPEATABLE READ"):
+        with c.connect(2) as client, c.connect(1) as admin, c.connect(1) as builder:
+            client.execute("BEGIN")
+            admin.execute(begin)
+            admin.send("SELECT nodedb.drain_node(2)")
+            poll("the drain", lambda: c.value(
+                1, "SELECT state FROM nodedb.health WHERE node_id = 2") == "draining")
+            builder.execute("SET lock_timeout = '1s'")
+            fails("55P03", builder.execute, "CREATE INDEX CONCURRENTLY ON scanned (id)")
+            client.close()
+            admin.result(SECONDS)
+        c.execute(1, "SELECT nodedb.resume_node(2)")
+        c.wait_ready()
 
 
 @test

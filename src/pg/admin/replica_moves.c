@@ -170,6 +170,7 @@ static void poll_moves(NdNodeId removed)
 						 ? errhint("You can cancel this call. %s", MOVES_CONTINUE)
 						 : 0));
 		}
+		/* A move waits for REINDEX CONCURRENTLY, so that must not wait for the caller. */
 		unused_snapshot_release_waiters();
 		/* The mover may wait for a transaction that wants an advisory lock of this session. */
 		lock_waiting_through(progress.mover_node, progress.mover_pid);
@@ -185,8 +186,6 @@ void replica_moves_await(NdNodeId removed)
 
 	PG_TRY();
 	{
-		/* A move waits for REINDEX CONCURRENTLY, so that must not wait for the caller. */
-		unused_snapshot_declare(true);
 		poll_moves(removed);
 		unused_snapshot_declare(false);
 	}

@@ -2,10 +2,11 @@
  * unused_snapshot.c: wakes the index builds that wait for this process's snapshot.
  *
  * Invariants:
- * 1. They wait for its virtual transaction ID, as do the builds that wait for a table's writers. So
- *    that lock is released only while the process can write to no application's table.
+ * 1. They wait for its virtual transaction ID, as do the builds that wait for a table's writers or an
+ *    old index's readers. So that lock is released only while the process can be neither.
  * 2. Such an index can lack rows that the snapshot sees. The transaction's plans therefore ignore the
- *    indexes that may be newer than its snapshots, as with pg_index.indcheckxmin.
+ *    indexes that may be newer than its snapshots, as with pg_index.indcheckxmin. Other processes
+ *    would not, so those plans have no parallel scans, and an exported snapshot lets no build pass.
  */
 #include "unused_snapshot.h"
 
@@ -13,6 +14,7 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_class.h"
 #include "miscadmin.h"
 #include "storage/proc.h"
 #include "utils/lsyscache.h"
@@ -35,7 +37,7 @@ void unused_snapshot_declare(bool is_unused)
 	LWLockRelease(ProcArrayLock);
 }
 
-static bool may_write_tables(void)
+static bool may_write_or_scan_indexes(void)
 {
 	LockData *locks = GetLockStatusData();
 	bool found = false;
@@ -46,8 +48,9 @@ static bool may_write_tables(void)
 
 		found =
 			lock->pid == MyProcPid && lock->locktag.locktag_type == LOCKTAG_RELATION &&
-			(lock->holdMask & ~LOCKBIT_ON(AccessShareLock)) != 0 &&
 			lock->locktag.locktag_field2 >= FirstNormalObjectId &&
+			((lock->holdMask & ~LOCKBIT_ON(AccessShareLock)) != 0 ||
+			 get_rel_relkind(lock->locktag.locktag_field2) == RELKIND_INDEX) &&
 			get_rel_namespace(lock->locktag.locktag_field2) != get_namespace_oid("nodedb", true);
 	}
 	pfree(locks->locks);
@@ -59,7 +62,8 @@ void unused_snapshot_release_waiters(void)
 {
 	VirtualTransactionId vxid;
 
-	if (may_write_tables())
+	if ((IsolationUsesXactSnapshot() && IsTransactionBlock()) || XactHasExportedSnapshots() ||
+		may_write_or_scan_indexes())
 		return;
 	unused_snapshot_declare(true);
 	GET_VXID_FROM_PGPROC(vxid, *MyProc);
@@ -76,8 +80,7 @@ static bool may_be_newer(Oid index)
 		return false; /* a hypothetical index */
 	writer = HeapTupleHeaderGetXmin(row->t_data);
 	ReleaseSysCache(row);
-	return !TransactionIdPrecedes(writer, TransactionXmin) &&
-		   !TransactionIdIsCurrentTransactionId(writer);
+	return !TransactionIdPrecedes(writer, TransactionXmin);
 }
 
 void unused_snapshot_limit_indexes(PlannerInfo *root, RelOptInfo *rel)
@@ -86,10 +89,9 @@ void unused_snapshot_limit_indexes(PlannerInfo *root, RelOptInfo *rel)
 
 	if (passed_lxid != pg_lxid(MyProc))
 		return;
+	rel->rel_parallel_workers = 0;
+	root->glob->transientPlan = true;
 	foreach (cell, rel->indexlist)
 		if (may_be_newer(lfirst_node(IndexOptInfo, cell)->indexoid))
-		{
-			root->glob->transientPlan = true;
 			rel->indexlist = foreach_delete_current(rel->indexlist, cell);
-		}
 }

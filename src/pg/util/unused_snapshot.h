@@ -13,7 +13,7 @@ extern void unused_snapshot_declare(bool is_unused);
 
 /*
  * Declare that, and wake the builds that are waiting already. Call this repeatedly during a long
- * wait. It does nothing if the statement, such as INSERT ... SELECT, may still write to a table.
+ * wait. It does nothing if that could be unsafe, as in INSERT ... SELECT or with an open cursor.
  */
 extern void unused_snapshot_release_waiters(void);
 /* For the planner: hides the indexes that have passed this transaction's snapshot. */
