@@ -156,8 +156,7 @@ def index_build_passes_the_caller_of_a_drain_whose_snapshot_then_ignores_the_ind
             client.execute("BEGIN")
             admin.execute(begin)
             admin.send("SELECT nodedb.drain_node(2), count_built()")
-            poll("the drain", lambda: c.value(
-                1, "SELECT state FROM nodedb.health WHERE node_id = 2") == "draining")
+            await_reason(c, 2, "drained")
             c.execute(1, "DELETE FROM built WHERE n = $1", left)
             builder.execute("SET statement_timeout = '20s'")
             builder.execute("CREATE INDEX CONCURRENTLY fresh ON built (n)")
@@ -173,16 +172,13 @@ def index_build_waits_for_the_caller_of_a_drain_whose_snapshot_has_other_users(c
     make(c, "CREATE TABLE scanned (id int PRIMARY KEY)")
     for begin in ("BEGIN; DECLARE k CURSOR FOR SELECT FROM scanned WHERE id > 0",
                   "BEGIN; SELECT pg_export_snapshot()", "BEGIN ISOLATION LEVEL REPEATABLE READ"):
-        with c.connect(2) as client, c.connect(1) as admin, c.connect(1) as builder:
-            client.execute("BEGIN")
+        with Session(c, 2) as client, Session(c, 1) as admin, c.connect(1) as builder:
             admin.execute(begin)
-            admin.send("SELECT nodedb.drain_node(2)")
-            poll("the drain", lambda: c.value(
-                1, "SELECT state FROM nodedb.health WHERE node_id = 2") == "draining")
+            start_blocked_drain(c, client, admin)
             builder.execute("SET lock_timeout = '1s'")
             fails("55P03", builder.execute, "CREATE INDEX CONCURRENTLY ON scanned (id)")
-            client.close()
-            admin.result(SECONDS)
+            client.execute("COMMIT")
+            equal(admin.end(), "ok")
         c.execute(1, "SELECT nodedb.resume_node(2)")
         c.wait_ready()
 

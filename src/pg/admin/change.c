@@ -93,7 +93,7 @@ static NdNodeId node_argument(FunctionCallInfo fcinfo, int arg)
 	return nodedb_shared->self;
 }
 
-/* A node's clients can be queued behind a concurrent index build, so that must not wait for this. */
+/* Concurrent index builds must not wait for the caller, because they can block the node's clients. */
 static void sleep_until_next_poll(void)
 {
 	CHECK_FOR_INTERRUPTS();

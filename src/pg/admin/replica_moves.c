@@ -170,7 +170,7 @@ static void poll_moves(NdNodeId removed)
 						 ? errhint("You can cancel this call. %s", MOVES_CONTINUE)
 						 : 0));
 		}
-		/* A move waits for REINDEX CONCURRENTLY, so that must not wait for the caller. */
+		/* REINDEX CONCURRENTLY must not wait for the caller, because it can block a move. */
 		unused_snapshot_release_waiters();
 		/* The mover may wait for a transaction that wants an advisory lock of this session. */
 		lock_waiting_through(progress.mover_node, progress.mover_pid);

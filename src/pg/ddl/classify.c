@@ -1154,6 +1154,15 @@ classify_label(DdlCommand *c)
 		by_found(c);
 }
 
+/* The grammar allows no other subcommand next to ATTACH PARTITION. */
+bool
+ddl_attaches_partition(const Node *stmt)
+{
+	const List *commands = IsA(stmt, AlterTableStmt) ? ((const AlterTableStmt *) stmt)->cmds : NIL;
+
+	return commands != NIL && linitial_node(AlterTableCmd, commands)->subtype == AT_AttachPartition;
+}
+
 /* No schema change, but for the one that distributes a table. */
 static void
 classify_call(DdlCommand *c)

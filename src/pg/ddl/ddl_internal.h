@@ -133,6 +133,7 @@ extern void ddl_extension_check(Node *stmt);
 extern bool ddl_extension_is_newer(AlterExtensionStmt *stmt);
 /* Whether the extension has the wanted version already, so that no script will run. */
 extern bool ddl_extension_is_current(AlterExtensionStmt *stmt, Oid extension);
+extern bool ddl_attaches_partition(const Node *stmt);
 extern bool ddl_is_extension(Node *stmt);
 /* The same, for an extension other than nodedb. */
 extern bool ddl_is_other_extension(Node *stmt);

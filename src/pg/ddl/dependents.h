@@ -17,7 +17,7 @@ extern List *ddl_dependent_relations(const ObjectAddress *object, DropBehavior b
 /* The same for the column or constraint that a subcommand of ALTER TABLE drops or rebuilds. */
 extern List *ddl_dependents_of_subcommand(Oid relid, const AlterTableCmd *command);
 
-/* The same relations without repeats, and each after its listed ancestors, as queries lock them. */
+/* Removes duplicates, and puts each relation after its ancestors, which is how queries lock them. */
 extern List *ddl_ancestors_first(const List *relids);
 
 typedef struct TypeUsers

@@ -184,10 +184,8 @@ static Oid find_extended_parent(Node *command)
 {
 	const AlterTableStmt *alter = (const AlterTableStmt *) command;
 
-	return IsA(command, AlterTableStmt) && alter->cmds != NIL &&
-				   linitial_node(AlterTableCmd, alter->cmds)->subtype == AT_AttachPartition
-			   ? RangeVarGetRelid(alter->relation, NoLock, true)
-			   : InvalidOid;
+	return ddl_attaches_partition(command) ? RangeVarGetRelid(alter->relation, NoLock, true)
+										   : InvalidOid;
 }
 
 void global_index_validate(const DdlCommand *c)

@@ -293,17 +293,10 @@ typedef struct Locking
 	Oid last_asked;	 /* the table at which an attempt has ended */
 	bool deadlocked; /* it has ended with a deadlock */
 	int failed_rounds;
-	List *yielded_at;  /* the children at which the command has given up its locks */
-	Oid awaited_child; /* the table that the command waits for with TABLE_LOCK_YIELD */
+	List *yielded_at;  /* the tables at which the command has given up its locks */
+	Oid awaited_table; /* the table that the command waits for with TABLE_LOCK_YIELD */
 	bool any;
 } Locking;
-
-static bool attaches_partition(const DdlCommand *c)
-{
-	return IsA(c->stmt, AlterTableStmt) &&
-		   linitial_node(AlterTableCmd, ((AlterTableStmt *) c->stmt)->cmds)->subtype ==
-			   AT_AttachPartition;
-}
 
 /*
  * PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. Nor may any
@@ -312,7 +305,7 @@ static bool attaches_partition(const DdlCommand *c)
 static bool may_be_additional(const DdlCommand *c, Oid relid)
 {
 	return (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
-		   attaches_partition(c) || has_superclass(relid);
+		   ddl_attaches_partition(c->stmt) || has_superclass(relid);
 }
 
 static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
@@ -321,9 +314,9 @@ static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wa
 				  cluster_runs_0_7() && may_be_additional(locking->command, relid);
 	bool taken;
 
-	locking->awaited_child = yields ? relid : InvalidOid;
+	locking->awaited_table = yields ? relid : InvalidOid;
 	taken = table_locks_acquire(relid, mode, yields ? TABLE_LOCK_YIELD : wait);
-	locking->awaited_child = InvalidOid;
+	locking->awaited_table = InvalidOid;
 	return taken;
 }
 
@@ -526,7 +519,7 @@ static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt
 	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
 }
 
-/* The table at which the command has last given way comes first, as it does for the writers. */
+/* A retry first locks the tables at which it had a deadlock, because writers lock those first. */
 static void lock_for_attach(Locking *locking)
 {
 	const DdlCommand *c = locking->command;
@@ -547,26 +540,27 @@ static void lock_for_command(void *arg)
 	Locking *locking = arg;
 
 	locking->any = false;
-	if (wait_of(locking->command) == TABLE_LOCK_QUEUE && attaches_partition(locking->command))
+	if (wait_of(locking->command) == TABLE_LOCK_QUEUE &&
+		ddl_attaches_partition(locking->command->stmt))
 		lock_for_attach(locking);
 	lock_in_order(locking);
 }
 
 static bool has_yielded(void *arg, const ErrorData *error)
 {
-	return OidIsValid(((Locking *) arg)->awaited_child) &&
+	return OidIsValid(((Locking *) arg)->awaited_table) &&
 		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
 /* This wait does not yield, so it reports a deadlock that the transaction's earlier locks cause. */
-static bool await_child_and_release(void *arg)
+static bool await_table_and_release(void *arg)
 {
 	Locking *locking = arg;
-	Oid child = locking->awaited_child;
+	Oid relid = locking->awaited_table;
 
-	locking->failed_rounds += list_member_oid(locking->yielded_at, child);
-	locking->yielded_at = lappend_oid(locking->yielded_at, child);
-	(void) table_locks_acquire(child, ddl_relation_lock_mode(locking->command, child),
+	locking->failed_rounds += list_member_oid(locking->yielded_at, relid);
+	locking->yielded_at = lappend_oid(locking->yielded_at, relid);
+	(void) table_locks_acquire(relid, ddl_relation_lock_mode(locking->command, relid),
 							   TABLE_LOCK_QUEUE);
 	return false;
 }
@@ -593,7 +587,7 @@ bool ddl_lock_relations(const DdlCommand *c)
 		lock_all_or_none(&locking);
 	else
 		while (!subtransaction_try(lock_for_command, has_yielded, &locking))
-			(void) subtransaction_keep_if(await_child_and_release, &locking);
+			(void) subtransaction_keep_if(await_table_and_release, &locking);
 	return locking.any;
 }
 

@@ -162,10 +162,7 @@ static void restore_domain_checks(void)
 /* The grammar allows no other subcommand next to ATTACH PARTITION, so it rewrites no table. */
 static bool adds_partition(const Node *stmt)
 {
-	if (IsA(stmt, AlterTableStmt))
-		return linitial_node(AlterTableCmd, ((const AlterTableStmt *) stmt)->cmds)->subtype ==
-			   AT_AttachPartition;
-	return IsA(stmt, CreateSchemaStmt) ||
+	return ddl_attaches_partition(stmt) || IsA(stmt, CreateSchemaStmt) ||
 		   ((IsA(stmt, CreateStmt) || IsA(stmt, CreateForeignTableStmt)) &&
 			((const CreateStmt *) stmt)->partbound != NULL);
 }

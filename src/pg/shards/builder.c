@@ -365,7 +365,7 @@ build(const ShardsJob *job)
 	hand_over(c);
 }
 
-/* False: once more may do. An attempt that has blocked a replica's move is never the last. */
+/* Returns false if the caller should retry. An attempt that has blocked a replica's move is never the last. */
 static bool
 try_build(const ShardsJob *job, MemoryContext context, bool last, bool *blocked_move)
 {

@@ -2,11 +2,14 @@
  * unused_snapshot.c: wakes the index builds that wait for this process's snapshot.
  *
  * Invariants:
- * 1. They wait for its virtual transaction ID, as do the builds that wait for a table's writers or an
- *    old index's readers. So that lock is released only while the process can be neither.
- * 2. Such an index can lack rows that the snapshot sees. The transaction's plans therefore ignore the
- *    indexes that may be newer than its snapshots, as with pg_index.indcheckxmin. Other processes
- *    would not, so those plans have no parallel scans, and an exported snapshot lets no build pass.
+ * 1. Such a build waits for the lock on the process's virtual transaction ID. So does a build that
+ *    waits for a table's writers or an old index's readers. The lock is therefore released only if the
+ *    process has locked no application table for writing, and no application index.
+ * 2. The new index can lack rows that the snapshot sees, so the transaction's later plans ignore the
+ *    indexes that may be newer than its snapshots, as with pg_index.indcheckxmin.
+ * 3. Other processes that share the snapshot would use the index. Those later plans therefore have
+ *    no parallel scans. Builds keep waiting for an exported snapshot, and for that of a transaction
+ *    block in REPEATABLE READ or SERIALIZABLE.
  */
 #include "unused_snapshot.h"
 
@@ -37,7 +40,7 @@ void unused_snapshot_declare(bool is_unused)
 	LWLockRelease(ProcArrayLock);
 }
 
-static bool may_write_or_scan_indexes(void)
+static bool has_write_lock_or_index_lock(void)
 {
 	LockData *locks = GetLockStatusData();
 	bool found = false;
@@ -63,7 +66,7 @@ void unused_snapshot_release_waiters(void)
 	VirtualTransactionId vxid;
 
 	if ((IsolationUsesXactSnapshot() && IsTransactionBlock()) || XactHasExportedSnapshots() ||
-		may_write_or_scan_indexes())
+		has_write_lock_or_index_lock())
 		return;
 	unused_snapshot_declare(true);
 	GET_VXID_FROM_PGPROC(vxid, *MyProc);

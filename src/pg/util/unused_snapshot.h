@@ -16,7 +16,7 @@ extern void unused_snapshot_declare(bool is_unused);
  * wait. It does nothing if that could be unsafe, as in INSERT ... SELECT or with an open cursor.
  */
 extern void unused_snapshot_release_waiters(void);
-/* For the planner: hides the indexes that have passed this transaction's snapshot. */
+/* For the planner: hides the indexes whose builds may have ignored this transaction's snapshot. */
 extern void unused_snapshot_limit_indexes(PlannerInfo *root, RelOptInfo *rel);
 
 #endif
