@@ -185,7 +185,7 @@ def replace_node(c: Cluster, old: int) -> int:
     c.join(new)
     c.wait_ready()
     c.execute(new, "SELECT nodedb.remove_node(%d)" % old)
-    # The call only starts the removal. Until its end, the majority can still need the old node.
+    # The call waits only briefly. Until the removal ends, the majority can need the old node.
     poll("the removal", lambda: not c.execute(
         new, "SELECT FROM nodedb.nodes WHERE node_id = $1", old, consistency="local"))
     c.servers.pop(old).discard()

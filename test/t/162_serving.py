@@ -184,6 +184,42 @@ def index_build_waits_for_the_caller_of_a_drain_whose_snapshot_has_other_users(c
 
 
 @test
+def cycle_of_a_drain_an_index_build_and_a_migration_ends_without_an_error(c):
+    make(c, "CREATE TABLE altered (id int PRIMARY KEY, n int)")
+    with Session(c, 2) as client, Session(c, 1) as admin, Session(c, 3) as builder, \
+            Session(c, 3) as migration:
+        admin.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
+        start_blocked_drain(c, client, admin)
+        builder.start("CREATE INDEX CONCURRENTLY ON altered (n)")
+        poll("the build to wait", lambda: c.execute(
+            1, "SELECT FROM nodedb.locks WHERE blocker_pid = $1", admin.pid))
+        migration.start("ALTER TABLE altered ADD z int")
+        poll("the migration to wait", lambda: c.execute(
+            1, "SELECT FROM nodedb.locks WHERE pid = $1", migration.pid))
+        client.execute("SET lock_timeout = '20s'; INSERT INTO altered VALUES (1); COMMIT")
+        equal(admin.end(), "ok")
+        admin.execute("COMMIT")
+        c.execute(1, "SELECT nodedb.resume_node(2)")
+        equal((migration.end(), builder.end()), ("ok", "ok"))
+    c.wait_ready()
+
+
+@test
+def drain_fails_if_a_client_waits_for_its_caller(c):
+    make(c, "CREATE TABLE contested AS SELECT 1 n; ALTER TABLE contested ADD PRIMARY KEY (n)")
+    for node in 1, 2:
+        with Session(c, 2) as client, Session(c, node) as admin:
+            admin.execute("BEGIN; SELECT FROM contested FOR UPDATE")
+            start_blocked_drain(c, client, admin)
+            poll("nodedb.locks to name the client", lambda: c.execute(
+                1, "SELECT FROM nodedb.locks WHERE pid = $1 AND blocker_pid = $2",
+                admin.pid, client.pid))
+            client.execute("SET lock_timeout = '20s'; UPDATE contested SET n = 1; COMMIT")
+            equal(admin.end(), "40P01")
+        await_service(c)
+
+
+@test
 def canceled_drain_is_undone(c):
     with Session(c, 2) as blocker, Session(c, 1) as administrator:
         start_blocked_drain(c, blocker, administrator)
@@ -409,6 +445,9 @@ def decommission_says_what_it_waits_for_and_the_node_remembers_its_removal(c):
         administrator.start("SELECT nodedb.decommission_node(3)")
         poll("a notice", lambda: any("node 2 is not connected" in notice
                                      for notice in administrator.connection.notices), SECONDS)
+        with c.connect(1) as hasty:
+            hasty.execute("SELECT nodedb.remove_node(3)")
+            equal("Keep the node running" in "".join(hasty.notices), True, hasty.notices)
         c.start(2)
         equal(administrator.end(), "ok")
     poll("node 3 to learn of its removal",

@@ -131,11 +131,15 @@ def an_index_build_waits_for_a_snapshot_as_for_a_lock(c):
                 poll("the build to wait", lambda: c.execute(2, waits, reader.pid), 30)
                 outcome = reader.start("TRUNCATE built").end()
                 reader.execute("ROLLBACK")
-                # A builder that is the victim starts again, so its client sees no error.
-                assert (outcome, builder.end()) in [
-                    ("40P01", "ok"), ("ok", "ok" if command == create else "40P01")], outcome
+                # A builder gives way and starts again, so its client sees no error.
+                assert (outcome, builder.end()) in (
+                    [("ok", "ok")] if command == create else [("40P01", "ok"), ("ok", "40P01")])
     with begin_snapshot(c), Session(c, 2, "SET lock_timeout = 500") as builder:
         equal(builder.start(create).end(), "55P03")
+    with Session(c, 1) as failed, Session(c, 2, "SET lock_timeout = '20s'") as builder:
+        fails("22012", failed.execute,
+              "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE unrelated; SELECT 1 / 0")
+        equal(builder.start(create).end(), "ok")
     make(c, "DROP TABLE built", "DROP DATABASE elsewhere")
 
 

@@ -81,9 +81,9 @@ def requests_leave_a_replica_that_stalls(c):
 
 
 @contextlib.contextmanager
-def draining(c, sessions):
+def draining(c, sessions, first="SELECT"):
     """Start to drain node 1, and yield the session that waits for it."""
-    admin = sessions.on(2)
+    admin = sessions.on(2, first)
     admin.connection.send("SELECT nodedb.drain_node(1)")
     try:
         poll("the drain", lambda: c.execute(
@@ -107,6 +107,20 @@ def a_drain_waits_for_the_transactions_of_other_nodes(c):
             equal(admin.connection.waiting(), True, "the drain waits")
             holder.run("UPDATE a SET n = 1 WHERE id = 2; COMMIT")
             admin.result()
+
+
+@test
+def a_drain_fails_if_such_a_transaction_waits_for_its_caller(c):
+    prepare(c)
+    with Sessions(c) as s:
+        holder = s.on(HERE, HOLD + "; UPDATE a SET n = 1 WHERE id = 1")
+        equal(branch_nodes(c, holder), [1])
+        with draining(c, s, "SELECT pg_advisory_lock(7)") as admin:
+            holder.run("SET lock_timeout = '20s'")
+            holder.connection.send("SELECT pg_advisory_xact_lock(7)")
+            fails("40P01", admin.result)
+            admin.run("SELECT pg_advisory_unlock(7)")
+            holder.result()
 
 
 @test

@@ -116,6 +116,35 @@ static void a_yielding_wait_fails_at_once_and_alone(void **state)
 	expect_verdicts("victim 31");
 }
 
+static void a_wait_that_can_start_again_yields_first(void **state)
+{
+	LockWait *first = add_wait(21, 10, LOCKS_YIELDING);
+	LockWait *second = add_wait(31, 10, LOCKS_YIELDING);
+
+	(void) state;
+	cross_locks(0);
+	first->kind = LOCKS_KIND_OTHER;
+	expect_verdicts("victim 31");
+	second->timeout_ms = 1000;
+	expect_verdicts("victim 21");
+}
+
+static void a_waiter_on_any_node_can_be_named_by_its_alias(void **state)
+{
+	LockEdge *edge = add_edge(21, 31, 0);
+	LockWait *wait = add_wait(21, 1100, 1000);
+
+	(void) state;
+	add_wait(31, 1050, 1000);
+	add_edge(31, 21, 0);
+	edge->waiter_pid = 0;
+	edge->waiter_alias = wait->alias = 77;
+	edge->waiter_node = 1;
+	expect_verdicts("");
+	edge->waiter_node = 0;
+	expect_verdicts("victim 21");
+}
+
 static void a_shorter_timeout_fails_first_and_alone(void **state)
 {
 	(void) state;
@@ -450,6 +479,8 @@ int main(void)
 		KIT_TEST(the_oldest_waiter_passes_a_queue),
 		KIT_TEST(a_preferred_wait_fails_last),
 		KIT_TEST(a_yielding_wait_fails_at_once_and_alone),
+		KIT_TEST(a_wait_that_can_start_again_yields_first),
+		KIT_TEST(a_waiter_on_any_node_can_be_named_by_its_alias),
 		KIT_TEST(a_shorter_timeout_fails_first_and_alone),
 		KIT_TEST(each_cycle_has_one_victim_and_bystanders_have_none),
 		KIT_TEST(both_rounds_must_show_the_same_waits),

@@ -100,12 +100,19 @@ static uint32_t find_wait(const LockGraph *graph, NdNodeId node, uint32_t pid)
 	return found != NULL ? (uint32_t) (found - graph->waits) : NONE;
 }
 
-static uint32_t pid_of_alias(const LockGraph *graph, NdNodeId node, uint64_t alias)
+static void name_waiter(const LockGraph *graph, LockEdge *edge)
 {
-	for (uint32_t i = 0; alias != 0 && i < graph->wait_count; i++)
-		if (graph->waits[i].node == node && graph->waits[i].alias == alias)
-			return graph->waits[i].pid;
-	return 0;
+	for (uint32_t i = 0; edge->waiter_alias != 0 && i < graph->wait_count; i++)
+	{
+		const LockWait *wait = &graph->waits[i];
+
+		if (wait->alias != edge->waiter_alias ||
+			(edge->waiter_node != 0 && wait->node != edge->waiter_node))
+			continue;
+		edge->waiter_node = wait->node;
+		edge->waiter_pid = wait->pid;
+		return;
+	}
 }
 
 static NdNodeId node_of_process(const LockWait *wait)
@@ -180,7 +187,7 @@ void locks__graph_normalize(LockGraph *graph)
 		LockEdge edge = graph->edges[i];
 
 		if (edge.waiter_pid == 0)
-			edge.waiter_pid = pid_of_alias(graph, edge.waiter_node, edge.waiter_alias);
+			name_waiter(graph, &edge);
 		if ((edge.flags & (LOCKS_EDGE_BRANCH | LOCKS_EDGE_NAME)) == 0 &&
 			(edge.blocker_pid != 0 || edge.blocker_number == 0) &&
 			find_wait(graph, edge.waiter_node, edge.waiter_pid) != NONE &&
@@ -384,16 +391,26 @@ static bool cycle_has_reservation(Search *s, uint32_t victim)
 	return false;
 }
 
+static void fail_yielding_waits(Locks *locks, Search *s, bool of_kind_other)
+{
+	for (uint32_t i = 0; i < s->graph->wait_count; i++)
+	{
+		const LockWait *wait = &s->graph->waits[i];
+
+		if (wait->timeout_ms != LOCKS_YIELDING ||
+			(wait->kind == LOCKS_KIND_OTHER) != of_kind_other || !has_path(s, i, i, ARCS_HARD, 0))
+			continue;
+		s->vertices[i].removed = true;
+		locks__send_verdict(locks, wait, LOCKS_VICTIM);
+	}
+}
+
 static void choose_victims(Locks *locks, Search *s)
 {
 	LockWaits *waits = &locks->waits;
 
-	for (uint32_t i = 0; i < s->graph->wait_count; i++)
-		if (s->graph->waits[i].timeout_ms == LOCKS_YIELDING && has_path(s, i, i, ARCS_HARD, 0))
-		{
-			s->vertices[i].removed = true;
-			locks__send_verdict(locks, &s->graph->waits[i], LOCKS_VICTIM);
-		}
+	fail_yielding_waits(locks, s, false);
+	fail_yielding_waits(locks, s, true);
 	for (uint32_t i = next_overdue(s); i != NONE; i = next_overdue(s))
 	{
 		const LockWait *wait = &s->graph->waits[i];

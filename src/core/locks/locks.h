@@ -152,8 +152,9 @@ typedef struct LockVisit
 /* The opposite: such a wait is the victim of its cycle at once, because its process can back off. */
 #define LOCKS_YIELDING (UINT32_MAX - 1)
 
-/* The only LockWait.kind that the deadlock detector knows. */
+/* The only values of LockWait.kind that the deadlock detector knows. */
 #define LOCKS_KIND_RESERVATION 4
+#define LOCKS_KIND_OTHER 5 /* yields last, because its command fails instead of starting again */
 
 /* A process that waits, reported by its own node. */
 typedef struct LockWait
@@ -192,8 +193,8 @@ enum
 /* One process waits for another. Any node can report it. */
 typedef struct LockEdge
 {
-	NdNodeId waiter_node;
-	uint32_t waiter_pid; /* 0: the waiter is the one whose wait has waiter_alias */
+	NdNodeId waiter_node; /* 0, with waiter_alias: any node */
+	uint32_t waiter_pid;  /* 0: the waiter is the one whose wait has waiter_alias */
 	uint64_t waiter_alias;
 	NdNodeId blocker_node;
 	uint32_t blocker_pid;	 /* 0: the process whose LOCKS_EDGE_NAME has this blocker_number */

@@ -1,6 +1,6 @@
 /*
  * change.c: SQL functions for routine maintenance, which can be called on any node. They drain,
- * resume, decommission or rename a node, set the number of voters, rotate the join token, and
+ * resume, remove or rename a node, set the number of voters, rotate the join token, and
  * transfer leadership.
  *
  * Each function is safe to call again: completed work is not repeated. A drain that fails or is
@@ -9,6 +9,7 @@
 #include "admin/command.h"
 
 #include "admin/replica_moves.h"
+#include "locks/waiting.h"
 #include "state/member/health.h"
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
@@ -27,6 +28,7 @@
 PG_FUNCTION_INFO_V1(nodedb_drain_node);
 PG_FUNCTION_INFO_V1(nodedb_resume_node);
 PG_FUNCTION_INFO_V1(nodedb_decommission_node);
+PG_FUNCTION_INFO_V1(nodedb_remove_node);
 PG_FUNCTION_INFO_V1(nodedb_rename_node);
 PG_FUNCTION_INFO_V1(nodedb_set_voters);
 PG_FUNCTION_INFO_V1(nodedb_rotate_token);
@@ -254,8 +256,10 @@ static bool await_drain(NdNodeId node, WaitReport *report)
 		else if (TimestampDifferenceExceeds(disconnected_since, now, 4 * nodedb_election_timeout))
 			break;
 		report_wait(report, node);
+		lock_waiting_for_drain(node);
 		sleep_until_next_poll();
 	}
+	lock_waiting_end();
 	return state != RESUMED;
 }
 
@@ -339,23 +343,60 @@ static bool is_leaving(NdNodeId node)
 	return leaving;
 }
 
+static bool is_connected_peer(NdNodeId node)
+{
+	bool is_connected = false;
+
+	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
+	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
+		is_connected |=
+			nodedb_shared->members[i].node == node && nodedb_shared->member_connected[i];
+	LWLockRelease(nodedb_shared->status_lock);
+	return is_connected && node != nodedb_shared->self;
+}
+
+/* The node is still a member afterwards, until the others can do without it. */
+static void begin_removal(NdNodeId node)
+{
+	NodedbCommand *c = command_begin();
+
+	c->node = node;
+	(void) command_wait(c, COMMAND_REMOVE);
+	if (replicas_are_partial())
+		replica_moves_await(node);
+}
+
+/* remove_node(node_id int): its caller may stop the node next, so it waits briefly for the end. */
+Datum nodedb_remove_node(PG_FUNCTION_ARGS)
+{
+	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
+	uint64 until_ms;
+
+	replica_moves_check_removal(node);
+	begin_removal(node);
+	until_ms = serving_clock_ms() + NOTICE_AFTER_MS;
+	while (is_connected_peer(node) && serving_clock_ms() < until_ms)
+		sleep_until_next_poll();
+	if (is_connected_peer(node))
+		ereport(WARNING, (errmsg("the removal of node %u has not finished", node),
+						  errdetail("%s", removal_obstacle(node)),
+						  errhint("Keep the node running until nodedb.nodes no longer lists it, "
+								  "because the majority may need it.")));
+	PG_RETURN_VOID();
+}
+
 /* decommission_node(node_id int): drains the node, then removes it from every group. */
 Datum nodedb_decommission_node(PG_FUNCTION_ARGS)
 {
 	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
 	WaitReport report = {.next_at_ms = serving_clock_ms() + NOTICE_AFTER_MS};
-	NodedbCommand *c;
 
 	if (nodedb_shared != NULL)
 		require_other_node(node);
 	replica_moves_check_removal(node);
 	if (nodedb_shared != NULL && is_member(node) && !is_leaving(node))
 		drain(node, false, &report);
-	c = command_begin();
-	c->node = node;
-	(void) command_wait(c, COMMAND_REMOVE);
-	if (replicas_are_partial())
-		replica_moves_await(node);
+	begin_removal(node);
 	while (is_member(node))
 	{
 		report_wait(&report, node);

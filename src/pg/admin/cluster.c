@@ -43,7 +43,6 @@
 
 PG_FUNCTION_INFO_V1(nodedb_init_cluster);
 PG_FUNCTION_INFO_V1(nodedb_join_cluster);
-PG_FUNCTION_INFO_V1(nodedb_remove_node);
 PG_FUNCTION_INFO_V1(nodedb_add_data_groups);
 
 #define START_POLL_MS 10
@@ -398,20 +397,6 @@ Datum nodedb_join_cluster(PG_FUNCTION_ARGS)
 		preexisting_list(objects);
 	}
 	PG_RETURN_INT32((int32) nodedb_shared->self);
-}
-
-Datum nodedb_remove_node(PG_FUNCTION_ARGS)
-{
-	NdNodeId node = (NdNodeId) PG_GETARG_INT32(0);
-	NodedbCommand *c;
-
-	replica_moves_check_removal(node);
-	c = command_begin();
-	c->node = node;
-	(void) command_wait(c, COMMAND_REMOVE);
-	if (replicas_are_partial())
-		replica_moves_await(node);
-	PG_RETURN_VOID();
 }
 
 /* The raft worker checks the values that the nodes are running with. */

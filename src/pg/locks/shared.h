@@ -86,8 +86,14 @@ typedef enum LockWaitKind
 	LOCK_WAIT_TABLE,
 	LOCK_WAIT_ADVISORY,
 	LOCK_WAIT_RESERVATION = LOCKS_KIND_RESERVATION, /* or the node's queue for the schema lock */
-	LOCK_WAIT_OTHER									/* a heavyweight lock on something else */
+	LOCK_WAIT_OTHER = LOCKS_KIND_OTHER /* a process, or a heavyweight lock on something else */
 } LockWaitKind;
+
+/* The LockWait.alias of a wait for a node's drain. No transaction's counter is so high. */
+static inline uint64 lock_shared_drain_alias(NdNodeId node)
+{
+	return PG_UINT64_MAX - node;
+}
 
 typedef struct LockSlot
 {

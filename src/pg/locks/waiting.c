@@ -174,6 +174,22 @@ void lock_waiting_through(NdNodeId node, uint32 pid)
 								 node, pid);
 }
 
+void lock_waiting_for_drain(NdNodeId node)
+{
+	if (lock_waiting_take_verdict(LOCKS_VICTIM))
+		ereport(ERROR,
+				(errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+				 errdetail("The drain of node %u was waiting for a session that waits for this "
+						   "session's locks or snapshot.",
+						   node),
+				 errhint("Call the function again, in a transaction that does nothing else.")));
+	if (cluster_runs_0_7())
+		lock_waiting_begin((LockWait){.kind = LOCK_WAIT_OTHER,
+									  .mode = KEY_REL_ACCESS_EXCLUSIVE,
+									  .alias = lock_shared_drain_alias(node),
+									  .timeout_ms = LOCKS_YIELDING});
+}
+
 long lock_waiting_check(void)
 {
 	long elapsed_ms = lock_waiting_elapsed_ms();

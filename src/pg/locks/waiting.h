@@ -23,6 +23,8 @@ extern void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid);
  * and it ignores lock_timeout.
  */
 extern void lock_waiting_through(NdNodeId node, uint32 pid);
+/* Likewise, for the sessions that a drained node still has. That node names them. */
+extern void lock_waiting_for_drain(NdNodeId node);
 
 /* How many waits this process has begun. */
 extern uint64 lock_waiting_count(void);

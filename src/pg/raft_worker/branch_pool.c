@@ -359,6 +359,7 @@ bool branch_pool_next_direct(DirectLinkScan *scan)
 			continue;
 		scan->node = branch->slot->node;
 		scan->link = lanes_direct_link(branch->slot, &scan->opened_ms);
+		scan->coordinator_pid = branch->slot->coordinator_pid;
 		if (scan->link != 0)
 			return true;
 	}

@@ -31,6 +31,7 @@ typedef struct DirectLinkScan
 {
 	int next;
 	NdNodeId node;
+	int coordinator_pid;
 	uint64 link;
 	uint64 opened_ms;
 } DirectLinkScan;

@@ -17,6 +17,8 @@ extern uint32 recovery_host_publish(void);
 
 /* Return the number of clients. While this node is drained, also terminate their sessions. */
 extern uint32 drain_turn(void);
+/* Call `visit` for each session, on any node, that this node's drain waits for. */
+extern void drain_visit_awaited(void (*visit)(NdNodeId node, uint32 pid));
 
 /* Return nodes to service whose drain has failed (drain_undo.c). */
 extern void drain_undo_turn(void);

@@ -18,6 +18,9 @@
  * Other nodes' transactions that have a branch here count as clients until phase 4, because some of
  * them cannot continue on another replica. They are not terminated. New ones come here only if no
  * other replica can serve them (scale/remote/README.md), and the drain does not wait for those.
+ *
+ * A client may wait for the locks or the snapshot of the session that waits for the drain. The
+ * deadlock detector is therefore told which sessions remain (lock_waits.c).
  */
 #include "changes.h"
 #include "link_relay.h"
@@ -38,6 +41,9 @@
 #define POOL_IDLE_MS 1000
 #define NOTICE_MS 1000		  /* until the other nodes know of the drain */
 #define PROBE_MEMORY_MS 60000 /* longer than the usual interval between health checks */
+
+static TimestampTz refusing_since; /* the beginning of phase 2 */
+static uint64 avoided_from_ms = 0; /* when the other nodes stopped choosing this one for branches */
 
 /* Take the database from the applier, which runs as long as the node does. */
 static Oid replicated_database(void)
@@ -73,19 +79,26 @@ static uint32 count_clients(void)
 	return n;
 }
 
-static bool has_timed_out(TimestampTz since)
+static bool has_timed_out(void)
 {
 	return nodedb_drain_timeout >= 0 &&
-		   TimestampDifferenceExceeds(since, GetCurrentTimestamp(), nodedb_drain_timeout);
+		   TimestampDifferenceExceeds(refusing_since, GetCurrentTimestamp(), nodedb_drain_timeout);
 }
 
-/* Terminate sessions that started before `since`, and return how many of them still exist. */
-static uint32 end_sessions(TimestampTz since)
+static bool must_leave(const PgBackendStatus *b)
 {
-	Oid database = replicated_database();
-	int caller = (int) pg_atomic_read_u32(&nodedb_health->drain_caller);
+	return b->st_backendType == B_BACKEND &&
+		   (b->st_databaseid == replicated_database() || in_marked_database(b->st_procpid)) &&
+		   b->st_proc_start_timestamp <= refusing_since &&
+		   b->st_procpid != (int) pg_atomic_read_u32(&nodedb_health->drain_caller);
+}
+
+/* Terminate sessions that started before phase 2, and return how many of them still exist. */
+static uint32 end_sessions(void)
+{
+	TimestampTz since = refusing_since;
 	TimestampTz now = GetCurrentTimestamp();
-	bool all = has_timed_out(since);
+	bool all = has_timed_out();
 	bool any_idle = TimestampDifferenceExceeds(since, now, nodedb_drain_delay);
 	uint32 n = 0;
 
@@ -96,9 +109,7 @@ static uint32 end_sessions(TimestampTz since)
 		const PgBackendStatus *b = pg_backend_status(i);
 		TimestampTz idle_since;
 
-		if (b->st_backendType != B_BACKEND ||
-			(b->st_databaseid != database && !in_marked_database(b->st_procpid)) ||
-			b->st_proc_start_timestamp > since || b->st_procpid == caller)
+		if (!must_leave(b))
 			continue;
 		n++;
 		/* Counting from `since` spares the sessions if a failed drain is undone at once. */
@@ -122,8 +133,6 @@ static bool load_balancer_needs_notice(void)
 uint32 drain_turn(void)
 {
 	static uint64 announced_at_ms = 0; /* 0 if phase 1 is skipped */
-	static TimestampTz since = 0;
-	static uint64 avoided_from_ms = 0;
 	static uint32 left = 0;
 	bool drained = node_drained(rw.node);
 	uint32 before = left;
@@ -150,14 +159,25 @@ uint32 drain_turn(void)
 		if (announced_at_ms != 0 && serving_clock_ms() < announced_at_ms + nodedb_drain_delay)
 			return count_clients();
 		pg_atomic_write_u32(&nodedb_health->drain_refuses, 1);
-		since = GetCurrentTimestamp();
+		refusing_since = GetCurrentTimestamp();
 		avoided_from_ms = monotonic_ms() + NOTICE_MS;
 		before = UINT32_MAX;
 	}
-	left = end_sessions(since);
-	if (!has_timed_out(since))
-		left += link_relay_count_branches(avoided_from_ms);
+	left = end_sessions();
+	if (!has_timed_out())
+		left += link_relay_count_branches(avoided_from_ms, NULL);
 	if (left == 0 && before > 0)
 		ereport(LOG, (errmsg("nodedb: all clients of this drained node have disconnected")));
 	return left;
+}
+
+/* The list of sessions is the one that end_sessions() has last read. */
+void drain_visit_awaited(void (*visit)(NdNodeId node, uint32 pid))
+{
+	if (!pg_atomic_read_u32(&nodedb_health->drain_refuses) || has_timed_out())
+		return;
+	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
+		if (must_leave(pg_backend_status(i)))
+			visit(nodedb_shared->self, (uint32) pg_backend_status(i)->st_procpid);
+	(void) link_relay_count_branches(avoided_from_ms, visit);
 }

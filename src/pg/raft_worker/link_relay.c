@@ -555,7 +555,7 @@ void link_relay_turn(uint64 now_ms)
 			continue;
 }
 
-uint32 link_relay_count_branches(uint64 opened_before_ms)
+uint32 link_relay_count_branches(uint64 opened_before_ms, void (*visit)(NdNodeId node, uint32 pid))
 {
 	uint32 count = 0;
 	HASH_SEQ_STATUS scan;
@@ -565,9 +565,21 @@ uint32 link_relay_count_branches(uint64 opened_before_ms)
 		return 0;
 	hash_seq_init(&scan, links);
 	while ((link = hash_seq_search(&scan)) != NULL)
-		count += link->key.at_branch && link->opened_ms < opened_before_ms;
+	{
+		if (!link->key.at_branch || link->opened_ms >= opened_before_ms)
+			continue;
+		count++;
+		if (visit != NULL)
+			visit(link->key.peer, (uint32) link->open.pid);
+	}
 	for (DirectLinkScan direct = {0}; branch_pool_next_direct(&direct);)
-		count += direct.opened_ms < opened_before_ms;
+	{
+		if (direct.opened_ms >= opened_before_ms)
+			continue;
+		count++;
+		if (visit != NULL)
+			visit(direct.node, (uint32) direct.coordinator_pid);
+	}
 	return count;
 }
 

@@ -10,7 +10,11 @@
 extern void link_relay_start(void);
 /* Call this in every iteration, before node_work(). It reads two flags if there are no links. */
 extern void link_relay_turn(uint64 now_ms);
-/* How many transactions of other nodes use this node, and began to before a monotonic_ms(). */
-extern uint32 link_relay_count_branches(uint64 opened_before_ms);
+/*
+ * How many transactions of other nodes use this node, and began to before a monotonic_ms(). Unless
+ * `visit` is NULL, it is called for the coordinator of each.
+ */
+extern uint32 link_relay_count_branches(uint64 opened_before_ms,
+										void (*visit)(NdNodeId node, uint32 pid));
 
 #endif

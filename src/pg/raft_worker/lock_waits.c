@@ -8,9 +8,12 @@
  *
  * With a replication factor, the blocker's node may lack the group. The group's leader therefore reports
  * the other nodes' blockers by their ids, and each node says which of its processes has which id.
+ *
+ * A drained node does not know who waits for its drain, so it names that waiter by an alias too.
  */
 #include "lock_host.h"
 
+#include "changes.h"
 #include "worker.h"
 
 #include "placement.h"
@@ -148,6 +151,13 @@ static void add_reservation_edges(NdGroupId group)
 		}
 }
 
+static void add_drain_edge(NdNodeId node, uint32 pid)
+{
+	report_edge((LockEdge){.waiter_alias = lock_shared_drain_alias(nodedb_shared->self),
+						   .blocker_node = node,
+						   .blocker_pid = pid});
+}
+
 static void finish_collection(void)
 {
 	pg_read_barrier();
@@ -158,6 +168,7 @@ static void finish_collection(void)
 		add_reservation_edges(group);
 	if (reports_ids())
 		add_names();
+	drain_visit_awaited(add_drain_edge);
 	locks_collected(lock_service, &(LockGraph){lock_shared->waits, lock_shared->edges,
 											   lock_shared->wait_count, lock_shared->edge_count});
 }

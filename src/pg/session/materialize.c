@@ -432,12 +432,16 @@ static bool may_have_user(Asker *asker)
 static void begin_wait_for(const Asker *blocker)
 {
 	const LockSlot *slot = &lock_slots[pg_backend(MyProc)];
-	LockSpec index = locks_is_table_mode(slot->last_row.mode) ? slot->last_row : (LockSpec){0};
+	bool is_builder = locks_is_table_mode(slot->last_row.mode);
+	LockSpec index = is_builder ? slot->last_row : (LockSpec){0};
+	/* A builder begins again after a deadlock, whereas a client would get the error. */
+	bool yields = is_builder && cluster_runs_0_7();
 
 	lock_waiting_for_process((LockWait){.kind = LOCK_WAIT_TABLE,
 										.mode = KEY_REL_SHARE_UPDATE_EXCLUSIVE,
 										.table = index.table,
-										.key = index.key},
+										.key = index.key,
+										.timeout_ms = yields ? LOCKS_YIELDING : 0},
 							 blocker->node, blocker->pid);
 }
 

@@ -212,7 +212,10 @@ void read_view_at_xact(XactEvent event)
 		return;
 	dlist_init(&views);
 	if (event == XACT_EVENT_ABORT)
+	{
 		read_order_note_abort();
+		cluster_snapshot_drop_holds();
+	}
 	changes_seen = replicas_change_count();
 }
 

@@ -8,7 +8,7 @@
  * 2. The new index can lack rows that the snapshot sees, so the transaction's later plans ignore the
  *    indexes that may be newer than its snapshots, as with pg_index.indcheckxmin.
  * 3. Other processes that share the snapshot would use the index. Those later plans therefore have
- *    no parallel scans. Builds keep waiting for an exported snapshot, and for that of a transaction
+ *    no parallel workers. Builds keep waiting for an exported snapshot, and for that of a transaction
  *    block in REPEATABLE READ or SERIALIZABLE.
  */
 #include "unused_snapshot.h"
@@ -92,7 +92,7 @@ void unused_snapshot_limit_indexes(PlannerInfo *root, RelOptInfo *rel)
 
 	if (passed_lxid != pg_lxid(MyProc))
 		return;
-	rel->rel_parallel_workers = 0;
+	root->glob->parallelModeOK = false;
 	root->glob->transientPlan = true;
 	foreach (cell, rel->indexlist)
 		if (may_be_newer(lfirst_node(IndexOptInfo, cell)->indexoid))

@@ -126,6 +126,14 @@ void cluster_snapshot_release(ClusterSnapshot *snapshot)
 	pfree(snapshot);
 }
 
+void cluster_snapshot_drop_holds(void)
+{
+	dlist_iter iter;
+
+	dlist_foreach (iter, &kept)
+		drop_reference(dlist_container(ClusterSnapshot, link, iter.cur));
+}
+
 /* The objects stay valid for other callbacks, and go with the transaction's memory. */
 static void release_all(void *arg)
 {

@@ -39,6 +39,8 @@ extern ClusterSnapshot *cluster_snapshot_take(const Bitmapset *required, bool al
 
 /* Release it before the transaction ends. This frees the object and raises no error. */
 extern void cluster_snapshot_release(ClusterSnapshot *snapshot);
+/* Gives up the holds at an abort. A failed transaction block keeps the objects until ROLLBACK. */
+extern void cluster_snapshot_drop_holds(void);
 
 /* A number above 0 that identifies it among the snapshots of the node that took it. */
 extern uint64 cluster_snapshot_number(const ClusterSnapshot *snapshot);
