@@ -659,24 +659,51 @@ def a_schema_change_that_allows_writes_allows_those_that_are_certified_by_table(
 
 
 @test
-def attaching_a_partition_gives_way_to_a_writer_of_a_referenced_table(c):
-    """PostgreSQL's lock on the partitioned table would not block the writer."""
+def attaching_a_partition_admits_writers_of_the_other_partitions(c):
     make_counters(c, "payer")
     c.execute(1, """
-        CREATE TABLE payment (payer int REFERENCES payer, day int) PARTITION BY LIST (day);
-        CREATE TABLE day0 PARTITION OF payment FOR VALUES IN (0);
-        CREATE TABLE day1 (LIKE payment)""")
-    attach = "ALTER TABLE payment ATTACH PARTITION day1 FOR VALUES IN (1)"
-    writes = "UPDATE payer SET n = 1", "INSERT INTO payment VALUES (1, 0)"
-    for has_default in False, True:
+        CREATE TABLE payment (payer int REFERENCES payer, day int) PARTITION BY RANGE (day);
+        CREATE TABLE month0 PARTITION OF payment FOR VALUES FROM (0) TO (30)
+            PARTITION BY LIST (day);
+        CREATE TABLE day0 PARTITION OF month0 FOR VALUES IN (0)""")
+    attach = "ALTER TABLE month0 ATTACH PARTITION day{0} FOR VALUES IN ({0})"
+    insert = "INSERT INTO payment VALUES (1, %d)"
+    for day, (has_default, node) in enumerate(itertools.product((False, True), (1, 2)), 1):
+        c.execute(1, f"CREATE TABLE day{day} AS SELECT 1 payer, {day} AS day")
         if has_default:
-            c.execute(1, "CREATE TABLE other_days PARTITION OF payment DEFAULT")
-        for node, (first, second) in itertools.product((1, 2), (writes, writes[::-1])):
-            with Sessions(c) as s:
-                writer, admin = s.on(node, "BEGIN; " + first), s.on(1, "BEGIN")
-                admin.wait_for(writer, attach)
-                writer.run(second + "; COMMIT")
-                equal(admin.outcome(), "ok", f"{first} on node {node}")
+            c.execute(1, "CREATE TABLE IF NOT EXISTS other_days PARTITION OF month0 DEFAULT")
+        with Sessions(c) as s:
+            early = s.on(node, "BEGIN; " + insert % 0)
+            payer, admin = s.on(node, "BEGIN; UPDATE payer SET n = 1"), s.on(1, "BEGIN")
+            admin.wait_for(payer, attach.format(day))
+            payer.run(insert % 0 + "; COMMIT")
+            equal(admin.outcome(), "ok")
+            for other in c:
+                s.on(other, "SET lock_timeout = '10s'; " + insert % 0)
+            admin.run("COMMIT")
+            early.run(f"SELECT FROM payer; UPDATE payment SET payer = 2; {insert % day}; COMMIT")
+        same_everywhere(c, "payment")
+        equal(c.execute(3, f"SELECT payer FROM day{day} ORDER BY 1"), [("1",), ("2",)])
+
+
+@test
+def a_row_cannot_enter_the_default_partition_while_its_own_partition_is_attached(c):
+    c.execute(1, """
+        CREATE TABLE sorted (id int) PARTITION BY LIST (id);
+        CREATE TABLE sorted_rest PARTITION OF sorted DEFAULT""")
+    for node in c:
+        c.execute(1, f"CREATE TABLE sorted_{node} (id int)")
+        attach = f"ALTER TABLE sorted ATTACH PARTITION sorted_{node} FOR VALUES IN ({node})"
+        with Sessions(c) as s:
+            writer, admin = s.on(node, f"BEGIN; INSERT INTO sorted VALUES ({node})"), s.on(1)
+            admin.wait_for(writer, attach)
+            writer.run("COMMIT")
+            equal(admin.outcome(), "23514")
+            admin.run("DELETE FROM sorted_rest; BEGIN; " + attach)
+            writer.wait_for(admin, f"INSERT INTO sorted VALUES ({node})")
+            admin.run("COMMIT")
+            equal(writer.outcome(), "23514", "as in PostgreSQL")
+        equal(c.execute(2, "TABLE sorted_rest"), [])
 
 
 @test

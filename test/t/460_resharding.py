@@ -520,7 +520,7 @@ def a_move_does_not_show_its_transaction_newer_rows(c):
 
 
 @test
-def attaching_a_partition_admits_readers(c):
+def attaching_a_partition_admits_readers_and_writers(c):
     create_monthly(c, "report")
     count = "SELECT count(*) FROM report"
     for month in 1, 2:
@@ -530,7 +530,7 @@ def attaching_a_partition_admits_readers(c):
         with Session(c, 1, UNDER_LOCK) as session, \
                 Session(c, 1) as near, Session(c, 2) as far:
             for reader in near, far:
-                reader.execute("BEGIN;" + count)
+                reader.execute("BEGIN; DELETE FROM report WHERE id < 0;" + count)
             session.execute(
                 f"BEGIN; ALTER TABLE report ATTACH PARTITION added{month} FOR VALUES IN ({month})")
             equal([int(c.value(i, count)) for i in c], [9 * (month - 1)] * 3)

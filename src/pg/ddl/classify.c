@@ -41,6 +41,7 @@
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_extension.h"
 #include "catalog/pg_inherits.h"
@@ -383,17 +384,34 @@ add_only_referenced(DdlCommand *c, Oid relid)
 	c->relations = others;
 }
 
+static bool
+references_any(Oid relid, const List *tables)
+{
+	SysScanDesc scan = catalog_scan_by_oid(ConstraintRelationId, ConstraintRelidTypidNameIndexId, Anum_pg_constraint_conrelid, relid);
+	HeapTuple	tuple;
+	bool		references = false;
+
+	while (!references && HeapTupleIsValid(tuple = systable_getnext(scan)))
+		references = list_member_oid(tables, ((Form_pg_constraint) GETSTRUCT(tuple))->confrelid);
+	catalog_scan_end(scan);
+	return references;
+}
+
 /* A partition that comes or goes gets or loses its parent's foreign keys, which locks their other tables. */
 static void
 add_foreign_key_partners(DdlCommand *c, Oid parent)
 {
 	List	   *lineage;
+	List	   *tables;
 	ListCell   *lc;
 
 	if (!OidIsValid(parent))
 		return;
 	lineage = lappend_oid(get_partition_ancestors(parent), parent);
-	foreach(lc, ddl_sharding_locks(parent))
+	tables = ddl_sharding_locks(parent);
+	if (ddl_attaches_partition(c->stmt) && cluster_runs_0_7() && !references_any(parent, lineage))
+		tables = list_difference_oid(tables, lineage);
+	foreach(lc, tables)
 		if (ddl_relation_scope(lfirst_oid(lc)) == DDL_CLUSTER)
 			c->partners = list_member_oid(lineage, lfirst_oid(lc)) ? lappend_oid(c->partners, lfirst_oid(lc)) :
 				list_concat(c->partners, find_all_inheritors(lfirst_oid(lc), NoLock, NULL));

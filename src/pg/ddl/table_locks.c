@@ -29,6 +29,7 @@
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
+#include "util/hash_partitions.h"
 #include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
@@ -73,15 +74,29 @@ static bool is_checked_by_attach(Oid relid, const AlterTableStmt *stmt, const Pa
 			   relid, get_default_partition_oid(RangeVarGetRelid(stmt->relation, NoLock, true)));
 }
 
-static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
+/*
+ * The parent's writers continue, as in PostgreSQL. Their changes name partitions, and a new bound
+ * can invalidate only those of the default partition. Hash partitions may share a global key.
+ */
+static LOCKMODE attach_mode(const DdlCommand *c, const PartitionCmd *attach, Oid relid)
 {
+	const AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
+
+	if (is_checked_by_attach(relid, stmt, attach))
+		return AccessExclusiveLock;
+	if (relid == RangeVarGetRelid(stmt->relation, NoLock, true) && cluster_runs_0_7() &&
+		hash_partition_column(relid) < 0 && !list_member_oid(c->partners, relid))
+		return ShareUpdateExclusiveLock;
+	return ShareRowExclusiveLock;
+}
+
+static LOCKMODE alter_table_mode(const DdlCommand *c, Oid relid)
+{
+	const AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
 	const AlterTableCmd *first = linitial_node(AlterTableCmd, stmt->cmds);
 
-	/* The parent's writers are excluded too, because their routing changes. */
 	if (first->subtype == AT_AttachPartition)
-		return is_checked_by_attach(relid, stmt, (PartitionCmd *) first->def)
-				   ? AccessExclusiveLock
-				   : ShareRowExclusiveLock;
+		return attach_mode(c, (PartitionCmd *) first->def, relid);
 	if (first->subtype == AT_DetachPartition)
 		return AccessExclusiveLock;
 	return Max(ShareRowExclusiveLock, AlterTableGetLockLevel(stmt->cmds));
@@ -190,7 +205,7 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 		case T_IndexStmt:
 			return changes_row_keys((IndexStmt *) c->stmt, relid) ? ExclusiveLock : ShareLock;
 		case T_AlterTableStmt:
-			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
+			return alter_table_mode(c, relid);
 		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			return ((CreateStmt *) c->stmt)->partbound != NULL ? mode : ShareRowExclusiveLock;
@@ -300,7 +315,7 @@ typedef struct Locking
 
 /*
  * PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. Nor may any
- * wait of ATTACH PARTITION, whose lock on the parent is stronger than PostgreSQL's.
+ * wait of ATTACH PARTITION, whose lock on the parent can be stronger than PostgreSQL's.
  */
 static bool may_be_additional(const DdlCommand *c, Oid relid)
 {
@@ -458,94 +473,6 @@ static void lock_all_or_none(Locking *locking)
 	PG_END_TRY();
 }
 
-typedef struct AttachAttempt
-{
-	Locking *locking;
-	List *awaited;
-	List *tried;
-	bool is_trying;
-	bool any;
-} AttachAttempt;
-
-static void lock_each(AttachAttempt *attempt, List *relids, TableLockWait wait)
-{
-	const DdlCommand *c = attempt->locking->command;
-	ListCell *cell;
-
-	attempt->is_trying = wait == TABLE_LOCK_NOWAIT;
-	foreach (cell, relids)
-		if (list_member_oid(c->relations, lfirst_oid(cell)))
-			attempt->any |= acquire(attempt->locking, lfirst_oid(cell),
-									ddl_relation_lock_mode(c, lfirst_oid(cell)), wait);
-}
-
-static void await_and_try(void *arg)
-{
-	AttachAttempt *attempt = arg;
-
-	lock_each(attempt, attempt->awaited, TABLE_LOCK_QUEUE);
-	lock_each(attempt, attempt->tried, TABLE_LOCK_NOWAIT);
-}
-
-static bool tried_table_is_busy(void *arg, const ErrorData *error)
-{
-	return ((AttachAttempt *) arg)->is_trying && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE;
-}
-
-/*
- * ATTACH PARTITION excludes the table's writers, and also the readers of its default partition. A
- * transaction can go from either role to the other, so the command must not wait for one kind while
- * it blocks the other. If both are present, it excludes them with one lock on the parent.
- */
-static bool lock_default_for_attach(Locking *locking, const AlterTableStmt *stmt)
-{
-	const DdlCommand *c = locking->command;
-	AttachAttempt attempt = {locking};
-	Oid parent;
-	Oid partition;
-
-	parent = RangeVarGetRelid(stmt->relation, NoLock, true);
-	partition = get_default_partition_oid(parent);
-	if (!list_member_oid(c->relations, parent) || !list_member_oid(c->relations, partition))
-		return false;
-	attempt.tried = find_all_inheritors(partition, NoLock, NULL);
-	attempt.awaited = list_difference_oid(find_all_inheritors(parent, NoLock, NULL), attempt.tried);
-	for (int i = 0; i < 2; i++)
-	{
-		if (subtransaction_try(await_and_try, tried_table_is_busy, &attempt))
-			return attempt.any;
-		attempt = (AttachAttempt){locking, .awaited = attempt.tried, .tried = attempt.awaited};
-	}
-	return table_locks_acquire(parent, AccessExclusiveLock, TABLE_LOCK_QUEUE);
-}
-
-/* A retry first locks the tables at which it had a deadlock, because writers lock those first. */
-static void lock_for_attach(Locking *locking)
-{
-	const DdlCommand *c = locking->command;
-
-	for (int i = list_length(locking->yielded_at) - 1; i >= 0; i--)
-	{
-		Oid relid = list_nth_oid(locking->yielded_at, i);
-
-		if (!has_superclass(relid))
-			locking->any |=
-				acquire(locking, relid, ddl_relation_lock_mode(c, relid), TABLE_LOCK_QUEUE);
-	}
-	locking->any |= lock_default_for_attach(locking, (AlterTableStmt *) c->stmt);
-}
-
-static void lock_for_command(void *arg)
-{
-	Locking *locking = arg;
-
-	locking->any = false;
-	if (wait_of(locking->command) == TABLE_LOCK_QUEUE &&
-		ddl_attaches_partition(locking->command->stmt))
-		lock_for_attach(locking);
-	lock_in_order(locking);
-}
-
 static bool has_yielded(void *arg, const ErrorData *error)
 {
 	return OidIsValid(((Locking *) arg)->awaited_table) &&
@@ -586,7 +513,7 @@ bool ddl_lock_relations(const DdlCommand *c)
 	if (IsA(c->stmt, CallStmt) && list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
 		lock_all_or_none(&locking);
 	else
-		while (!subtransaction_try(lock_for_command, has_yielded, &locking))
+		while (!subtransaction_try(lock_in_order, has_yielded, &locking))
 			(void) subtransaction_keep_if(await_table_and_release, &locking);
 	return locking.any;
 }

@@ -167,16 +167,17 @@ static bool warn_of_refusal(void *partition, const ErrorData *error)
 	return true;
 }
 
-/* ATTACH PARTITION holds locks that keep the writers of all partitions out. */
+/* ATTACH PARTITION has locked the default partition, and the other tables of foreign keys. */
 static bool warn_if_large(Oid relid)
 {
 	if (!shard_request_is_large(relid))
 		return false;
-	ereport(WARNING, (errmsg("the new partition is not sharded: table \"%s\" is too large",
-							 get_rel_name(relid)),
-					  errdetail("Copying its rows now would block writes to all partitions."),
-					  errhint("To shard it online, call nodedb.create_distributed_table() for the "
-							  "partitioned table again.")));
+	ereport(
+		WARNING,
+		(errmsg("the new partition is not sharded: table \"%s\" is too large", get_rel_name(relid)),
+		 errdetail("Copying its rows now would keep the command's locks for a long time."),
+		 errhint("To shard it online, call nodedb.create_distributed_table() for the "
+				 "partitioned table again.")));
 	return true;
 }
 
