@@ -40,6 +40,7 @@
  *             database-hidden    DROP DATABASE has hidden the database, which is not committed
  *             database-cleanup   the cleanup worker has started, and has removed nothing
  *             indexes-listing    the search for indexes that are set aside has its snapshot, and has looked at no file
+ *             locks-released     a commit has had its turn and released its locks, and has not told the readers that it is over
  *             before-unlink      an applier has committed and released its locks, and has not deleted the files that it dropped
  *   backend   object-missing     a large object that it is about to change has no row in nodedb.large_objects
  *   leases    roles-read         this node's roles differ from its published ones, and the new rows are not committed

@@ -119,7 +119,9 @@ wait_settled(void)
 	{
 		check_applying();
 		CHECK_FOR_INTERRUPTS();
+		pgstat_report_wait_start(PG_WAIT_EXTENSION);
 		pg_usleep(20);
+		pgstat_report_wait_end();
 	}
 }
 

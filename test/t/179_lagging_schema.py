@@ -3,7 +3,7 @@
 from contextlib import ExitStack, contextmanager
 
 from harness import Cluster, Error, equal, fails, main, poll, setup, test
-from scenario import local, make, overtake
+from scenario import local, make, overtake, release, stop_applier, stopped
 from workers import paused
 
 setup(nodes=3)
@@ -232,6 +232,31 @@ def a_parameter_is_outdated_after_bind_has_waited_for_the_change(c):
             poll("its wait", lambda: local(
                 c, 3, "SELECT 1 FROM pg_locks WHERE pid = $1 AND NOT granted", pid))
         expect(session, statement, expected)
+
+
+@test
+def a_plan_is_outdated_as_soon_as_the_change_releases_its_locks(c):
+    """The planner lists the children before it waits for their locks."""
+    make(c, RESET, "CREATE TABLE p (id int); CREATE TABLE k () INHERITS (p);"
+                   "INSERT INTO k VALUES (1)")
+    waits = "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1"
+    with c.connect(3) as session:
+        pid = session.value("SELECT pg_backend_pid()")
+        stop_applier(c, 3, "apply-commit,locks-released")
+        try:
+            overtake(c, 1, "ALTER TABLE k NO INHERIT p")
+            stopped(c, 3, "apply-commit")
+            session.send("DELETE FROM p RETURNING id")
+            poll("its wait for the child", lambda: local(c, 3, waits, pid) == "Lock")
+            release(c, 3, "apply-commit")
+            stopped(c, 3, "locks-released")
+            poll("its next wait", lambda: local(c, 3, waits, pid) == "Extension")
+        finally:
+            local(c, 3, "ALTER SYSTEM RESET nodedb.stop_at")
+            local(c, 3, "SELECT pg_reload_conf()")
+            release(c, 3, "locks-released")
+        equal(session.result(), [])
+    equal(c.execute(1, "TABLE k"), [("1",)])
 
 
 @test

@@ -22,6 +22,7 @@
 #include "state/commit/schema_version.h"
 #include "state/member/serving.h"
 #include "state/member/witness.h"
+#include "wait.h"
 
 static bool has_overdue_question(uint64 applied, uint64 now_ms, bool not_applying)
 {
@@ -64,9 +65,13 @@ static bool learn_missed_index(bool is_in_gap, uint64 *index)
 void schema_lag_turn(bool has_majority, bool not_applying)
 {
 	static uint64 missed_index = 0;
+	static uint64 settled = 0; /* the entries up to here have sent their invalidations */
 	uint64 applied = nodedb_watermark(PLACEMENT_DEFAULT);
 	bool is_known;
 
+	pg_read_barrier();
+	if (wait_unsettled_ticket() == 0)
+		settled = applied;
 	if (!pg_atomic_read_u32(&nodedb_shared->caught_up) || witness_is_self())
 	{
 		schema_version_set_lag(true);
@@ -80,5 +85,5 @@ void schema_lag_turn(bool has_majority, bool not_applying)
 		schema_version_set_overdue(wanted);
 		missed_index = Max(missed_index, wanted);
 	}
-	schema_version_set_lag(!is_known || applied < missed_index);
+	schema_version_set_lag(!is_known || settled < missed_index);
 }

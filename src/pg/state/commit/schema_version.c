@@ -1,8 +1,11 @@
 /*
  * schema_version.c: the index of this node's last schema change (schema_version.h).
  *
- * Invariant: the index is raised before the change becomes visible. Its entry is committed in the
- * log by then, so a wait for the index ends even if this local commit fails.
+ * Invariants:
+ * 1. The index is raised before the change becomes visible. Its entry is committed in the log by
+ *    then, so a wait for the index ends even if this local commit fails.
+ * 2. A replayed change counts as happening "now" from before it sends its invalidations until after
+ *    it has released its locks. A process that has accepted them therefore learns of the change.
  */
 #include "schema_version.h"
 
@@ -33,6 +36,7 @@ typedef struct SharedVersion
 	pg_atomic_uint64 lag_start;
 	pg_atomic_uint64 lag_end; /* DT_NOEND while it lasts */
 	pg_atomic_uint64 replayed_at[DATABASE_SLOTS][SCHEMA_REACHES];
+	pg_atomic_uint32 settling[DATABASE_SLOTS][SCHEMA_REACHES]; /* the number of such changes */
 } SharedVersion;
 
 static SharedVersion *shared;
@@ -60,7 +64,10 @@ void schema_version_shmem_init(void *at, bool found)
 	pg_atomic_init_u64(&shared->lag_end, 0);
 	for (int slot = 0; slot < DATABASE_SLOTS; slot++)
 		for (int reach = 0; reach < SCHEMA_REACHES; reach++)
+		{
 			pg_atomic_init_u64(&shared->replayed_at[slot][reach], 0);
+			pg_atomic_init_u32(&shared->settling[slot][reach], 0);
+		}
 }
 
 static void raise_index(pg_atomic_uint64 *shared_index, uint64 index)
@@ -188,23 +195,41 @@ void schema_version_will_replay(SchemaReach reach)
 	replayed_reaches = Max(replayed_reaches, (int) reach + 1);
 }
 
-void schema_version_settled(void)
+static void count_as_settling(int change)
 {
-	raise_index(&shared->announced, noted_index);
-	for (; replayed_reaches > 0; replayed_reaches--)
+	for (int reach = 0; reach < replayed_reaches; reach++)
 	{
 		/* Roles change in the home database. */
-		bool is_shared = replayed_reaches > SCHEMA_REACHES_ALL && databases_current_is_home();
+		bool is_shared = reach == SCHEMA_REACHES_ALL && databases_current_is_home();
 		TimestampTz now = GetCurrentTimestamp();
 
 		for (Oid slot = 0; slot < DATABASE_SLOTS; slot++)
 			if (is_shared || slot == MyDatabaseId % DATABASE_SLOTS)
-				pg_atomic_write_u64(&shared->replayed_at[slot][replayed_reaches - 1], now);
+			{
+				pg_atomic_write_u64(&shared->replayed_at[slot][reach], now);
+				(void) pg_atomic_fetch_add_u32(&shared->settling[slot][reach], change);
+			}
 	}
+}
+
+void schema_version_committed(void)
+{
+	count_as_settling(1);
+}
+
+void schema_version_settled(void)
+{
+	raise_index(&shared->announced, noted_index);
+	count_as_settling(-1);
+	replayed_reaches = 0;
 }
 
 bool schema_version_replayed_since(TimestampTz time, SchemaReach reach)
 {
-	return pg_atomic_read_u64(&shared->replayed_at[MyDatabaseId % DATABASE_SLOTS][reach]) >=
-		   (uint64) time;
+	Oid slot = MyDatabaseId % DATABASE_SLOTS;
+
+	if (pg_atomic_read_u32(&shared->settling[slot][reach]) > 0)
+		return true;
+	pg_read_barrier();
+	return pg_atomic_read_u64(&shared->replayed_at[slot][reach]) >= (uint64) time;
 }

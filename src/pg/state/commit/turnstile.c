@@ -279,6 +279,7 @@ void turnstile_at_resource_release(ResourceReleasePhase phase, bool is_commit, b
 	if (ticket == 0 || phase != RESOURCE_RELEASE_LOCKS || !is_top_level)
 		return;
 	left_ticket = 0;
+	STOP_EVENT("locks-released");
 	schema_version_settled();
 	if (pg_atomic_read_u64(&nodedb_shared->applier_committing) != ticket)
 		return;
@@ -301,6 +302,7 @@ void turnstile_leave(uint64 first, uint64 next)
 	uint64 now = monotonic_ns();
 	Holder holder;
 
+	schema_version_committed();
 	left_ticket = first;
 	if (began != 0)
 	{
