@@ -687,6 +687,32 @@ def attaching_a_partition_admits_writers_of_the_other_partitions(c):
 
 
 @test
+def a_table_gains_and_loses_children_beside_its_writers(c):
+    """Partitioning by triggers creates a child while others insert through the parent."""
+    make_counters(c, "elder")
+    c.execute(1, "CREATE TABLE adopted (LIKE elder); INSERT INTO adopted VALUES (7, 0)")
+    for command, rows in (("CREATE TABLE born () INHERITS (elder); INSERT INTO born VALUES (8)", 4),
+                          ("ALTER TABLE adopted INHERIT elder", 5)):
+        with Sessions(c) as s:
+            writers = [s.on(node, f"BEGIN; UPDATE ONLY elder SET n = 1 WHERE id = {node}")
+                       for node in c]
+            s.on(2, "SET lock_timeout = '10s'; BEGIN; INSERT INTO elder VALUES (9);"
+                    f" {command}; DELETE FROM elder WHERE id = 9; COMMIT")
+            for writer in writers:
+                writer.run("UPDATE elder SET n = n + 1 WHERE id > 3; COMMIT")
+        equal(c.value(3, "SELECT count(*) FROM elder"), str(rows))
+    equal(c.execute(1, "SELECT id, n FROM elder WHERE id > 3 ORDER BY 1"), [("7", "3"), ("8", "6")])
+    with Sessions(c) as s:
+        writer, admin = s.on(1, "BEGIN; UPDATE ONLY elder SET n = 2"), s.on(2)
+        admin.run("SET lock_timeout = '10s'; ALTER TABLE adopted NO INHERIT elder")
+        admin.wait_for(writer, "CREATE TABLE bound (up int REFERENCES elder) INHERITS (elder)")
+        writer.run("DELETE FROM elder; COMMIT")
+        equal(admin.outcome(), "ok")
+    equal(c.execute(3, "TABLE adopted"), [("7", "3")])
+    same_everywhere(c, "elder", "born", "adopted")
+
+
+@test
 def a_row_cannot_enter_the_default_partition_while_its_own_partition_is_attached(c):
     c.execute(1, """
         CREATE TABLE sorted (id int) PARTITION BY LIST (id);

@@ -134,9 +134,11 @@ add_range(DdlCommand *c, RangeVar *rel)
 /*
  * add_range() for a table that gains or loses a child. That changes no other child, except the default partition, and a transaction that reaches the children through
  * the table holds its lock and its certification key. Shards are the exception, because their global keys are checked together.
+ *
+ * `admits_writers`: PostgreSQL's lock on the table does so. That is safe here too, because a replicated change names the table that stores its row.
  */
 static bool
-add_parent(DdlCommand *c, RangeVar *rel)
+add_parent(DdlCommand *c, RangeVar *rel, bool admits_writers)
 {
 	Oid			relid = RangeVarGetRelid(rel, NoLock, true);
 	char		relkind = get_rel_relkind(relid);
@@ -147,7 +149,10 @@ add_parent(DdlCommand *c, RangeVar *rel)
 		return add_range(c, rel);
 	found(c, DDL_CLUSTER);
 	add_named(c, RelationRelationId, relid);
-	c->relations = lappend_oid(c->relations, relid);
+	if (admits_writers)
+		c->only_parents = lappend_oid(c->only_parents, relid);
+	else
+		c->relations = lappend_oid(c->relations, relid);
 	if (OidIsValid(default_partition))
 		add_inheritors(c, default_partition);
 	return true;
@@ -457,7 +462,7 @@ add_linked_tables(DdlCommand *c, CreateStmt *stmt)
 	foreach(lc, stmt->inhRelations)
 	{
 		check_parent(lfirst_node(RangeVar, lc), DDL_CLUSTER);
-		(void) add_parent(c, lfirst_node(RangeVar, lc));
+		(void) add_parent(c, lfirst_node(RangeVar, lc), stmt->partbound == NULL);
 		if (stmt->partbound != NULL)
 			add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 	}
@@ -493,7 +498,7 @@ classify_create_schema(DdlCommand *c)
 	c->scope = DDL_CLUSTER;
 	foreach(element, nodedb_replicate_ddl ? stmt->schemaElts : NIL)
 		foreach(lc, IsA(lfirst(element), CreateStmt) ? ((CreateStmt *) lfirst(element))->inhRelations : NIL)
-			if (!is_created_by(stmt, lfirst(lc)) && add_parent(c, lfirst(lc)))
+			if (!is_created_by(stmt, lfirst(lc)) && add_parent(c, lfirst(lc), false))
 				add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
 }
 
@@ -670,7 +675,7 @@ classify_alter_table(DdlCommand *c)
 	bool		is_parent = first != NULL && (first->subtype == AT_AttachPartition || first->subtype == AT_DetachPartition);
 	ListCell   *lc;
 
-	if (!(is_parent ? add_parent(c, stmt->relation) : add_range(c, stmt->relation)))
+	if (!(is_parent ? add_parent(c, stmt->relation, first->subtype == AT_AttachPartition) : add_range(c, stmt->relation)))
 		return;
 	by_found(c);
 	relid = RangeVarGetRelid(stmt->relation, NoLock, true);
@@ -696,7 +701,7 @@ classify_alter_table(DdlCommand *c)
 		else if (cmd->subtype == AT_AddInherit || cmd->subtype == AT_DropInherit)
 		{
 			check_parent((RangeVar *) cmd->def, c->scope);
-			(void) add_parent(c, (RangeVar *) cmd->def);
+			(void) add_parent(c, (RangeVar *) cmd->def, true);
 		}
 	}
 	if (stmt->objtype == OBJECT_TYPE && OidIsValid(get_rel_type_id(relid)))
@@ -1333,9 +1338,11 @@ merge_relations(DdlCommand *c)
 	List	   *strong = c->scope != DDL_CLUSTER ? list_copy(c->relations)
 		: IsA(c->stmt, DropStmt) ? list_concat_copy(reached, c->relations) : list_concat_copy(c->relations, reached);
 
-	c->checked = as_set(list_concat(c->relations, c->only_referenced));
+	c->checked = as_set(list_concat(list_concat(c->relations, c->only_parents), c->only_referenced));
 	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, ddl_ancestors_first(c->partners)), strong);
-	c->as_named = list_concat(strong, c->only_referenced);
+	strong = list_concat(strong, c->only_referenced);
+	c->as_named = list_concat_copy(c->only_parents, strong);
+	c->only_parents = list_difference_oid(c->only_parents, strong);
 	c->relations = as_set(list_copy(c->as_named));
 }
 
@@ -1344,7 +1351,7 @@ ddl_classify(DdlCommand *c)
 {
 	c->scope = DDL_PASS;
 	c->retry_fresh = false;
-	c->relations = c->named = c->named_indexes = c->checked = c->as_named = c->dependents = c->only_referenced = c->partners = NIL;
+	c->relations = c->named = c->named_indexes = c->checked = c->as_named = c->dependents = c->only_referenced = c->only_parents = c->partners = NIL;
 	c->concurrently = IsA(c->stmt, DropStmt) && ((DropStmt *) c->stmt)->concurrent;
 	c->found_node = c->found_cluster = c->polite = false;
 	for (int i = 0; i < lengthof(shapes); i++)

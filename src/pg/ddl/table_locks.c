@@ -29,7 +29,6 @@
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
-#include "util/hash_partitions.h"
 #include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
@@ -74,29 +73,15 @@ static bool is_checked_by_attach(Oid relid, const AlterTableStmt *stmt, const Pa
 			   relid, get_default_partition_oid(RangeVarGetRelid(stmt->relation, NoLock, true)));
 }
 
-/*
- * The parent's writers continue, as in PostgreSQL. Their changes name partitions, and a new bound
- * can invalidate only those of the default partition. Hash partitions may share a global key.
- */
-static LOCKMODE attach_mode(const DdlCommand *c, const PartitionCmd *attach, Oid relid)
+static LOCKMODE alter_table_mode(AlterTableStmt *stmt, Oid relid)
 {
-	const AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
-
-	if (is_checked_by_attach(relid, stmt, attach))
-		return AccessExclusiveLock;
-	if (relid == RangeVarGetRelid(stmt->relation, NoLock, true) && cluster_runs_0_7() &&
-		hash_partition_column(relid) < 0 && !list_member_oid(c->partners, relid))
-		return ShareUpdateExclusiveLock;
-	return ShareRowExclusiveLock;
-}
-
-static LOCKMODE alter_table_mode(const DdlCommand *c, Oid relid)
-{
-	const AlterTableStmt *stmt = (AlterTableStmt *) c->stmt;
 	const AlterTableCmd *first = linitial_node(AlterTableCmd, stmt->cmds);
 
+	/* Other hash partitions may share a global key with the new one. */
 	if (first->subtype == AT_AttachPartition)
-		return attach_mode(c, (PartitionCmd *) first->def, relid);
+		return is_checked_by_attach(relid, stmt, (PartitionCmd *) first->def)
+				   ? AccessExclusiveLock
+				   : ShareRowExclusiveLock;
 	if (first->subtype == AT_DetachPartition)
 		return AccessExclusiveLock;
 	return Max(ShareRowExclusiveLock, AlterTableGetLockLevel(stmt->cmds));
@@ -200,12 +185,14 @@ LOCKMODE ddl_relation_lock_mode(const DdlCommand *c, Oid relid)
 		return mode;
 	if (list_member_oid(c->only_referenced, relid))
 		return ShareRowExclusiveLock;
+	if (list_member_oid(c->only_parents, relid))
+		return ShareUpdateExclusiveLock;
 	switch (nodeTag(c->stmt))
 	{
 		case T_IndexStmt:
 			return changes_row_keys((IndexStmt *) c->stmt, relid) ? ExclusiveLock : ShareLock;
 		case T_AlterTableStmt:
-			return alter_table_mode(c, relid);
+			return alter_table_mode((AlterTableStmt *) c->stmt, relid);
 		case T_CreateForeignTableStmt:
 		case T_CreateStmt:
 			return ((CreateStmt *) c->stmt)->partbound != NULL ? mode : ShareRowExclusiveLock;
