@@ -686,6 +686,42 @@ def attaching_a_partition_admits_writers_of_the_other_partitions(c):
         equal(c.execute(3, f"SELECT payer FROM day{day} ORDER BY 1"), [("1",), ("2",)])
 
 
+def make_two_levels(c, name, constraint=""):
+    c.execute(1, f"""
+        CREATE TABLE {name} (id int PRIMARY KEY, up int {constraint}) PARTITION BY RANGE (id);
+        CREATE TABLE {name}_low PARTITION OF {name} FOR VALUES FROM (0) TO (100)
+            PARTITION BY RANGE (id);
+        CREATE TABLE {name}_0 PARTITION OF {name}_low FOR VALUES FROM (0) TO (10);
+        CREATE TABLE {name}_1 (LIKE {name})""")
+    return f"ALTER TABLE {name}_low ATTACH PARTITION {name}_1 FOR VALUES FROM (10) TO (20)"
+
+
+@test
+def attaching_to_a_tree_that_references_itself_locks_it_from_the_top(c):
+    attach = make_two_levels(c, "tree", "REFERENCES tree")
+    with Sessions(c) as s:
+        writer, admin = s.on(2, "BEGIN; LOCK ONLY tree IN ROW EXCLUSIVE MODE"), s.on(1)
+        admin.wait_for(writer, attach)
+        equal(c.value(2, "SELECT count(*) FROM pg_locks WHERE relation = 'tree_low'::regclass"
+                         " AND mode = 'ShareRowExclusiveLock'"), "0")
+        writer.run("INSERT INTO tree VALUES (1); COMMIT")
+        equal(admin.outcome(), "ok")
+
+
+@test
+def lock_table_covers_a_partition_that_was_attached_during_its_wait(c):
+    attach = make_two_levels(c, "grown")
+    with Sessions(c) as s:
+        admin, locker, writer = s.on(1, "BEGIN; " + attach), s.on(2, "BEGIN"), s.on(3)
+        locker.wait_for(admin, "LOCK grown IN SHARE MODE")
+        admin.run("COMMIT")
+        equal(locker.outcome(), "ok")
+        writer.wait_for(locker, "INSERT INTO grown_1 VALUES (10)")
+        equal(locker.run("TABLE grown"), [])
+        locker.run("COMMIT")
+        equal(writer.outcome(), "ok")
+
+
 @test
 def a_table_gains_and_loses_children_beside_its_writers(c):
     """Partitioning by triggers creates a child while others insert through the parent."""

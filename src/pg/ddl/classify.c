@@ -1341,8 +1341,8 @@ merge_relations(DdlCommand *c)
 	c->checked = as_set(list_concat(list_concat(c->relations, c->only_parents), c->only_referenced));
 	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, ddl_ancestors_first(c->partners)), strong);
 	strong = list_concat(strong, c->only_referenced);
-	c->as_named = list_concat_copy(c->only_parents, strong);
 	c->only_parents = list_difference_oid(c->only_parents, strong);
+	c->as_named = list_concat_copy(c->only_parents, strong);
 	c->relations = as_set(list_copy(c->as_named));
 }
 

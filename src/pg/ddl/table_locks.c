@@ -604,16 +604,30 @@ static bool lock_tables_of_query(Node *node, ViewLocking *locking)
 	return query_tree_walker((Query *) node, lock_tables_of_query, locking, QTW_IGNORE_JOINALIASES);
 }
 
+/* A table lower in the tree can gain a child during the wait. */
+static void lock_inheritors(const LockStmt *stmt, Oid relid)
+{
+	List *locked = NIL;
+	List *tree;
+	ListCell *cell;
+
+	while (!equal(tree = find_all_inheritors(relid, NoLock, NULL), locked))
+	{
+		foreach (cell, tree)
+			lock_replicated(stmt, lfirst_oid(cell));
+		locked = tree;
+	}
+}
+
 /* Locks the children of a table, or the tables of a view. Returns false at a missing privilege. */
 static bool lock_parts(const ViewLocking *locking, Oid relid, bool with_children)
 {
 	ViewLocking inner = {locking->stmt, .views = lappend_oid(list_copy(locking->views), relid)};
 	Relation view;
 	bool is_refused;
-	ListCell *cell;
 
-	foreach (cell, with_children ? find_all_inheritors(relid, NoLock, NULL) : NIL)
-		lock_replicated(locking->stmt, lfirst_oid(cell));
+	if (with_children)
+		lock_inheritors(locking->stmt, relid);
 	if (get_rel_relkind(relid) != RELKIND_VIEW ||
 		(locking->stmt->nowait && !ConditionalLockRelationOid(relid, locking->stmt->mode)) ||
 		(view = try_table_open(relid, locking->stmt->mode)) == NULL)
