@@ -728,6 +728,7 @@ def a_table_gains_and_loses_children_beside_its_writers(c):
     make_counters(c, "elder")
     c.execute(1, "CREATE TABLE adopted (LIKE elder); INSERT INTO adopted VALUES (7, 0)")
     for command, rows in (("CREATE TABLE born () INHERITS (elder); INSERT INTO born VALUES (8)", 4),
+                          ("CREATE SCHEMA young CREATE TABLE born () INHERITS (elder)", 4),
                           ("ALTER TABLE adopted INHERIT elder", 5)):
         with Sessions(c) as s:
             writers = [s.on(node, f"BEGIN; UPDATE ONLY elder SET n = 1 WHERE id = {node}")
@@ -737,7 +738,7 @@ def a_table_gains_and_loses_children_beside_its_writers(c):
             for writer in writers:
                 writer.run("UPDATE elder SET n = n + 1 WHERE id > 3; COMMIT")
         equal(c.value(3, "SELECT count(*) FROM elder"), str(rows))
-    equal(c.execute(1, "SELECT id, n FROM elder WHERE id > 3 ORDER BY 1"), [("7", "3"), ("8", "6")])
+    equal(c.execute(1, "SELECT id, n FROM elder WHERE id > 3 ORDER BY 1"), [("7", "3"), ("8", "9")])
     with Sessions(c) as s:
         writer, admin = s.on(1, "BEGIN; UPDATE ONLY elder SET n = 2"), s.on(2)
         admin.run("SET lock_timeout = '10s'; ALTER TABLE adopted NO INHERIT elder")

@@ -498,8 +498,12 @@ classify_create_schema(DdlCommand *c)
 	c->scope = DDL_CLUSTER;
 	foreach(element, nodedb_replicate_ddl ? stmt->schemaElts : NIL)
 		foreach(lc, IsA(lfirst(element), CreateStmt) ? ((CreateStmt *) lfirst(element))->inhRelations : NIL)
-			if (!is_created_by(stmt, lfirst(lc)) && add_parent(c, lfirst(lc), false))
+		{
+			bool		is_partition = lfirst_node(CreateStmt, element)->partbound != NULL;
+
+			if (!is_created_by(stmt, lfirst(lc)) && add_parent(c, lfirst(lc), !is_partition) && is_partition)
 				add_foreign_key_partners(c, RangeVarGetRelid(lfirst_node(RangeVar, lc), NoLock, true));
+		}
 }
 
 static void
