@@ -236,26 +236,27 @@ def a_parameter_is_outdated_after_bind_has_waited_for_the_change(c):
 
 @test
 def a_plan_is_outdated_as_soon_as_the_change_releases_its_locks(c):
-    """The planner lists the children before it waits for their locks."""
+    """The planner lists the children before it waits for their locks. The parser waits first."""
     make(c, RESET, "CREATE TABLE p (id int); CREATE TABLE k () INHERITS (p);"
                    "INSERT INTO k VALUES (1)")
-    waits = "SELECT wait_event_type FROM pg_stat_activity WHERE pid = $1"
-    with c.connect(3) as session:
-        pid = session.value("SELECT pg_backend_pid()")
+    waits = "SELECT count(*) FROM pg_stat_activity WHERE pid IN ($1, $2) AND wait_event_type = $3"
+    with c.connect(3) as session, c.connect(3) as parser:
+        pids = [one.value("SELECT pg_backend_pid()") for one in (session, parser)]
         stop_applier(c, 3, "apply-commit,locks-released")
         try:
             overtake(c, 1, "ALTER TABLE k NO INHERIT p")
             stopped(c, 3, "apply-commit")
             session.send("DELETE FROM p RETURNING id")
-            poll("its wait for the child", lambda: local(c, 3, waits, pid) == "Lock")
+            parser.send("PREPARE kept AS TABLE k")
+            poll("their waits for the child", lambda: local(c, 3, waits, *pids, "Lock") == "2")
             release(c, 3, "apply-commit")
             stopped(c, 3, "locks-released")
-            poll("its next wait", lambda: local(c, 3, waits, pid) == "Extension")
+            poll("their next waits", lambda: local(c, 3, waits, *pids, "Extension") == "2")
         finally:
             local(c, 3, "ALTER SYSTEM RESET nodedb.stop_at")
             local(c, 3, "SELECT pg_reload_conf()")
             release(c, 3, "locks-released")
-        equal(session.result(), [])
+        equal((session.result(), parser.result()), ([], []))
     equal(c.execute(1, "TABLE k"), [("1",)])
 
 

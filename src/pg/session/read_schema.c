@@ -131,8 +131,11 @@ static int count_visible(const List *relations)
 	return count;
 }
 
-/* The statement uses these relations, and has seen all changes before `since`. */
-static bool survives_wait(const List *relids, TimestampTz since, bool lets_go)
+/*
+ * The statement uses these relations, and has seen all changes before `since`. A plan may not have
+ * seen one whose lock it has waited for, because the planner lists children before it locks them.
+ */
+static bool survives_wait(const List *relids, TimestampTz since, bool is_plan, bool lets_go)
 {
 	static bool is_registered = false;
 	volatile bool is_done = false;
@@ -145,7 +148,8 @@ static bool survives_wait(const List *relids, TimestampTz since, bool lets_go)
 		relcache_callbacks_add(relation_changed);
 	is_registered = true;
 	/* The callback has missed the changes that arrived during planning. */
-	is_outdated = schema_version_replayed_since(current_at, SCHEMA_REACHES_RELATIONS);
+	is_outdated = is_plan ? schema_version_replayed_since(current_at, SCHEMA_REACHES_RELATIONS)
+						  : schema_version_recorded_since(current_at, SCHEMA_REACHES_RELATIONS);
 	watched_relations = relids;
 	PG_TRY();
 	{
@@ -183,7 +187,7 @@ static bool check_plan(QueryDesc *query, bool must_read)
 	if (IsolationUsesXactSnapshot() && !read_is_unsettled() && plan->resultRelations == NIL &&
 		settled_message != GetCurrentStatementStartTimestamp())
 		return true;
-	if (survives_wait(plan->relationOids, GetCurrentStatementStartTimestamp(),
+	if (survives_wait(plan->relationOids, GetCurrentStatementStartTimestamp(), true,
 					  read_may_let_go(query)))
 		return true;
 	if (!read_may_let_go(query))
@@ -287,7 +291,7 @@ void read_schema_after_parse(ParseState *state, Query *query)
 	relids = list_relations(kept);
 	if ((has_replicated_table(relids) ||
 		 (kept != query && creates_replicated_table(query->utilityStmt))) &&
-		!survives_wait(relids, since, false))
+		!survives_wait(relids, since, false, false))
 		raise_outdated();
 }
 

@@ -224,12 +224,16 @@ void schema_version_settled(void)
 	replayed_reaches = 0;
 }
 
+bool schema_version_recorded_since(TimestampTz time, SchemaReach reach)
+{
+	return pg_atomic_read_u64(&shared->replayed_at[MyDatabaseId % DATABASE_SLOTS][reach]) >=
+		   (uint64) time;
+}
+
 bool schema_version_replayed_since(TimestampTz time, SchemaReach reach)
 {
-	Oid slot = MyDatabaseId % DATABASE_SLOTS;
-
-	if (pg_atomic_read_u32(&shared->settling[slot][reach]) > 0)
+	if (pg_atomic_read_u32(&shared->settling[MyDatabaseId % DATABASE_SLOTS][reach]) > 0)
 		return true;
 	pg_read_barrier();
-	return pg_atomic_read_u64(&shared->replayed_at[slot][reach]) >= (uint64) time;
+	return schema_version_recorded_since(time, reach);
 }

@@ -69,5 +69,7 @@ extern void schema_version_committed(void);
 extern void schema_version_settled(void);
 /* Whether a replayed change of at least this reach may have affected this database since then. */
 extern bool schema_version_replayed_since(TimestampTz time, SchemaReach reach);
+/* The same, but without a change that committed earlier and is still releasing its locks. */
+extern bool schema_version_recorded_since(TimestampTz time, SchemaReach reach);
 
 #endif
