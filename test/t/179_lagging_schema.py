@@ -82,6 +82,10 @@ SINGLE_CASES += [
     (TABLE + "CREATE TABLE pair (a int, b int)",
      "DROP TABLE pair; CREATE TABLE pair (b int, a int)",
      "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
+SINGLE_CASES += [
+    (TABLE + ROUTINE % body, "CREATE TABLE k ()", "BEGIN", "SELECT f()", "40001")
+    for body in ("BEGIN PERFORM FROM k; EXCEPTION WHEN OTHERS THEN DELETE FROM t; END;",
+                 "IF to_regclass($$k$$) IS NULL THEN TRUNCATE t; END IF;")]
 SHIFT = "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'"
 LABELS = "CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t AS SELECT 1 AS id, 'a'::e AS label"
 COUNT = (LABELS + "; CREATE FUNCTION f(e) RETURNS bigint STABLE LANGUAGE sql"
@@ -271,6 +275,25 @@ def a_slow_node_does_not_deny_a_new_function(c):
         c.wait_ready()
         equal(session.value("SELECT f() FROM t"), "1")
         fails("42883", session.execute, "SELECT g()")
+
+
+@test
+def a_resumed_node_does_not_deny_a_new_table(c):
+    make(c, RESET)
+    with c.connect(3) as session:
+        c.pause(3)
+        try:
+            poll("a leader", lambda: c.leader(1, 1) in (1, 2))
+            c.execute(1, "CREATE TABLE k AS SELECT 1")
+            session.send("TABLE k")
+        finally:
+            c.resume(3)
+        try:
+            equal(session.result(), [("1",)])
+        except Error as error:
+            equal(error.sqlstate, "57P03")
+        c.wait_ready()
+        fails("42P01", session.execute, "TABLE missing")
 
 
 @test

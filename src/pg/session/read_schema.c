@@ -13,6 +13,7 @@
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on. Parameters cannot be converted again, so outdated ones always give 40001.
+ *    So does any change under a running function, which may have found a table missing.
  * 3. A function may catch that error, so nothing commits until the client's transaction has aborted.
  * 4. A statement that will not be analyzed again, such as a named one, also waits after its analysis.
  * 5. At other times, nothing waits or fails here.
@@ -120,6 +121,11 @@ static bool was_replayed(SchemaReach reach)
 	return schema_version_replayed_since(GetCurrentStatementStartTimestamp(), reach);
 }
 
+static bool has_outdated_function(void)
+{
+	return user_code_may_be_running() && was_replayed(SCHEMA_REACHES_RELATIONS);
+}
+
 /* A new relation can hide another one that is later in the search path. */
 static int count_visible(const List *relations)
 {
@@ -160,8 +166,9 @@ static bool survives_wait(const List *relids, TimestampTz since, bool is_plan, b
 		watched_relations = NIL;
 	}
 	PG_END_TRY();
-	if (!is_done || (has_caller ? was_replayed(SCHEMA_REACHES_ALL)
-								: schema_version_replayed_since(current_at, SCHEMA_REACHES_ALL)))
+	if (!is_done || has_outdated_function() ||
+		(has_caller ? was_replayed(SCHEMA_REACHES_ALL)
+					: schema_version_replayed_since(current_at, SCHEMA_REACHES_ALL)))
 		return false;
 	/* Autovacuum invalidates relations too. */
 	return !was_replayed(SCHEMA_REACHES_RELATIONS) ||
@@ -319,7 +326,7 @@ void read_schema_before_change(void)
 	if (likely(!must_wait()) || !nodedb_replicate_ddl || !may_run_function() ||
 		rights_are_nodedbs())
 		return;
-	if (!await_changes(false) || was_replayed(SCHEMA_REACHES_ALL))
+	if (!await_changes(false) || was_replayed(SCHEMA_REACHES_ALL) || has_outdated_function())
 		raise_outdated();
 }
 

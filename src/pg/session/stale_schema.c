@@ -9,16 +9,23 @@
  * Invariants:
  * 1. Only the report of an error changes, and its detail keeps the original message.
  * 2. Sessions that accept stale data, or that repair the node's schema, get the original error.
+ * 3. A node that has just stalled does not know yet what it has missed, so the report waits briefly.
  */
 #include "read_internal.h"
 #include "stale_schema.h"
 
 #include "hooks.h"
+#include "shmem.h"
 #include "state/member/serving.h"
+#include "state/member/witness.h"
 #include "state/applier/stuck.h"
 #include "state/commit/schema_version.h"
 
 #include "access/xact.h"
+#include "utils/timestamp.h"
+
+#define LAG_WAIT_MS 1000
+#define POLL_MS 10
 
 static bool is_watched = false;
 
@@ -44,6 +51,26 @@ static bool may_miss_schema_changes(ServingReason reason)
 		   reason == SERVING_BEHIND;
 }
 
+/* This runs while an error is reported, so it must not raise one. */
+static bool may_have_missed_change(void)
+{
+	TimestampTz message = GetCurrentStatementStartTimestamp();
+
+	if (pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING || witness_is_self())
+		return schema_version_missed_at(message);
+	for (int waited_ms = 0; waited_ms < LAG_WAIT_MS; waited_ms += POLL_MS)
+	{
+		bool still_lags = schema_version_lagged_at(GetCurrentTimestamp());
+
+		if (schema_version_missed_at(message))
+			return true;
+		if (!still_lags || !schema_version_lagged_at(message))
+			return false;
+		pg_usleep(POLL_MS * 1000L);
+	}
+	return true;
+}
+
 static void replace_error(ErrorData *error)
 {
 	ServingReason reason = stuck_now() ? SERVING_NOT_APPLYING : serving_check().reason;
@@ -51,7 +78,7 @@ static void replace_error(ErrorData *error)
 
 	if (!may_miss_schema_changes(reason))
 	{
-		if (!schema_version_missed_at(GetCurrentStatementStartTimestamp()))
+		if (!may_have_missed_change())
 			return;
 		predicate = "is behind the other nodes";
 	}
