@@ -51,7 +51,8 @@ def the_checks_can_fail(c):
 	equal(one.check(2), [])
 	number = next(n for n, told in one.told.items() if told[0] == "ok")
 	other = next(n for n, told in one.told.items() if told[0] == "ok" and n != number)
-	c.execute(1, "UPDATE account SET balance = balance - 1 WHERE id = 7; DELETE FROM transfer WHERE id = %d" % number)
+	# No transfer is so large, so the deleted one cannot make up for it.
+	c.execute(1, "UPDATE account SET balance = balance - 100 WHERE id = 7; DELETE FROM transfer WHERE id = %d" % number)
 	one.told[other] = ("failed",) + one.told[other][1:]
 	reader = one._reader(2, "strong")
 	reader()
