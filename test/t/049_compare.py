@@ -192,14 +192,9 @@ def a_lone_report_does_not_blame_its_healthy_node(c):
         finally:
             os.kill(reader, signal.SIGCONT)
         try:
-            # On a busy machine, node 1 can miss a range too, and then does not report its table.
             poll("the repairs", lambda: c.value(3, """
-                SELECT count(*) > 0 AND count(*) = (
-                    SELECT count(DISTINCT table_name) FROM nodedb.differences
-                    WHERE round = (SELECT round FROM nodedb.comparison)
-                        AND table_name <> 'pg_largeobject')
-                FROM nodedb.differing_tables
-                WHERE node_id = 3 AND repaired_at > $1""", began) == "t", 120)
+                SELECT count(*) FROM nodedb.differing_tables
+                WHERE node_id = 3 AND repaired_at > $1""", began) == "3", 120)
         finally:
             os.kill(comparer, signal.SIGCONT)
     c.execute(1, "SELECT nodedb.transfer_leadership(1, 3)")

@@ -49,10 +49,10 @@ def the_checks_can_fail(c):
 	"""Money that vanishes in one group, a transfer that is gone, and one that is there though its client heard that it failed, are told."""
 	one = _banks[0]
 	equal(one.check(2), [])
-	number = next(n for n, told in one.told.items() if told[0] == "ok")
+	# Deleting a transfer of account 7 could make up for that account's loss.
+	number = next(n for n, told in one.told.items() if told[0] == "ok" and 7 not in told[1:3])
 	other = next(n for n, told in one.told.items() if told[0] == "ok" and n != number)
-	# No transfer is so large, so the deleted one cannot make up for it.
-	c.execute(1, "UPDATE account SET balance = balance - 100 WHERE id = 7; DELETE FROM transfer WHERE id = %d" % number)
+	c.execute(1, "UPDATE account SET balance = balance - 1 WHERE id = 7; DELETE FROM transfer WHERE id = %d" % number)
 	one.told[other] = ("failed",) + one.told[other][1:]
 	reader = one._reader(2, "strong")
 	reader()
