@@ -11,6 +11,7 @@
 #include "admin/replica_moves.h"
 #include "locks/waiting.h"
 #include "state/member/health.h"
+#include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
 #include "state/member/serving.h"
 #include "shmem.h"
@@ -345,12 +346,10 @@ static bool is_leaving(NdNodeId node)
 
 static bool is_connected_peer(NdNodeId node)
 {
-	bool is_connected = false;
+	bool is_connected;
 
 	LWLockAcquire(nodedb_shared->status_lock, LW_SHARED);
-	for (uint32 i = 0; i < nodedb_shared->n_members; i++)
-		is_connected |=
-			nodedb_shared->members[i].node == node && nodedb_shared->member_connected[i];
+	is_connected = replica_status_is_connected(node);
 	LWLockRelease(nodedb_shared->status_lock);
 	return is_connected && node != nodedb_shared->self;
 }

@@ -135,7 +135,7 @@ add_range(DdlCommand *c, RangeVar *rel)
  * add_range() for a table that gains or loses a child. That changes no other child, except the default partition, and a transaction that reaches the children through
  * the table holds its lock and its certification key. Shards are the exception, because their global keys are checked together.
  *
- * `admits_writers`: PostgreSQL's lock on the table does so. That is safe here too, because a replicated change names the table that stores its row.
+ * Set `admits_writers` if PostgreSQL lets the table's writers continue. That is safe here too, because a replicated change names the table that stores its row.
  */
 static bool
 add_parent(DdlCommand *c, RangeVar *rel, bool admits_writers)

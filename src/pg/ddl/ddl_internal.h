@@ -33,7 +33,7 @@ typedef struct DdlCommand
 	List	   *named_indexes;	/* oids of indexes that it names, for which `named` may have only the table */
 	List	   *checked;		/* those among `relations` on which PostgreSQL requires a privilege */
 	List	   *only_referenced;	/* those among them that it locks only for the sake of a foreign key */
-	List	   *only_parents;	/* those that only gain a child, or lose one that is no partition */
+	List	   *only_parents;	/* parents that it locks only in SHARE UPDATE EXCLUSIVE mode, to add or remove a child */
 	List	   *dependents;		/* while it is classified: those that lose something with a dropped object */
 	List	   *partners;		/* likewise: the other tables of a parent's foreign keys */
 	bool		polite;			/* it locks tables that PostgreSQL may not lock, so clients pass while it waits */

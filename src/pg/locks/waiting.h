@@ -23,7 +23,7 @@ extern void lock_waiting_for_process(LockWait wait, NdNodeId node, uint32 pid);
  * and it ignores lock_timeout.
  */
 extern void lock_waiting_through(NdNodeId node, uint32 pid);
-/* Likewise, for the sessions that a drained node still has. That node names them. */
+/* The same for a wait until a node is drained. That node reports which sessions are blocking it. */
 extern void lock_waiting_for_drain(NdNodeId node);
 
 /* How many waits this process has begun. */

@@ -13,7 +13,7 @@
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on. Parameters cannot be converted again, so outdated ones always give 40001.
- *    So does any change under a running function, which may have found a table missing.
+ *    A running function gets 40001 after any change, because it may have found a table missing.
  * 3. A function may catch that error, so nothing commits until the client's transaction has aborted.
  * 4. A statement that will not be analyzed again, such as a named one, also waits after its analysis.
  * 5. At other times, nothing waits or fails here.

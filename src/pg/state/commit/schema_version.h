@@ -63,9 +63,9 @@ typedef enum SchemaReach
 
 /* The current transaction replays such a change. */
 extern void schema_version_will_replay(SchemaReach reach);
-/* A transaction has had its turn. The next function must follow. */
+/* Call this when a commit becomes visible. schema_version_settled() must follow. */
 extern void schema_version_committed(void);
-/* It has sent its invalidations, and has released its locks. */
+/* Call this when that commit has sent its invalidations and released its locks. */
 extern void schema_version_settled(void);
 /* Whether a replayed change of at least this reach may have affected this database since then. */
 extern bool schema_version_replayed_since(TimestampTz time, SchemaReach reach);
