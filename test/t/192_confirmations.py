@@ -41,6 +41,7 @@ def a_plugin_prints_the_positions_of_the_protocol(c):
             messages = [message for message in stream.read_until(rows[-1]) if ids(message[1:])]
             printed = [number(json.loads(text)["nextlsn"]) for _, text in messages]
             stream.confirm(printed[1])
+            stream.stop()
         equal(printed, [position | 63 for position, _ in messages], "the ends of the entries")
         equal(remaining(c, 2, slot, printed[1]), rows[2:])
         wait_until_idle(c)
@@ -115,6 +116,7 @@ def a_slot_has_one_consumer_and_the_next_continues_after_it(c):
             for node in c:
                 fails("55006", c.execute, node,
                       "SELECT pg_logical_slot_peek_changes($1, NULL, NULL)", slot)
+            first.stop()
         equal(remaining(c, 2, slot), rows[2:])
 
 

@@ -16,6 +16,7 @@ import pq
 COPY_BOTH = 8
 get_copy_data = pq._declare("PQgetCopyData", pq._I, pq._P, ctypes.POINTER(pq._P), pq._I)
 put_copy_data = pq._declare("PQputCopyData", pq._I, pq._P, pq._S, pq._I)
+put_copy_end = pq._declare("PQputCopyEnd", pq._I, pq._P, pq._S)
 flush = pq._declare("PQflush", pq._I, pq._P)
 
 
@@ -65,6 +66,18 @@ class Stream(pq.Connection):
         reply = b"r" + struct.pack(">QQQQB", position, position, position, 0, 0)
         put_copy_data(self._conn, reply, len(reply))
         flush(self._conn)
+
+    def stop(self) -> None:
+        """End the stream by the protocol, so that the walsender has read every confirmation.
+
+        If the connection is only closed, PostgreSQL's walsender can fail to send and exit first.
+        """
+        buffer = pq._P()
+        put_copy_end(self._conn, None)
+        flush(self._conn)
+        while get_copy_data(self._conn, ctypes.byref(buffer), 0) > 0:
+            pq._freemem(buffer)
+        self.result(60)
 
 
 def wait_until_idle(c: Any) -> None:

@@ -140,6 +140,7 @@ def sql_functions_and_streams_take_turns(c):
             stream.start(slot)
             messages = stream.read_until(order[2])
             stream.confirm(messages[-1][0])
+            stream.stop()
         equal(rows_in(messages), order[1:3])
         wait_until_idle(c)
         shown = read(c, 2, "peek", slot, count=1)
