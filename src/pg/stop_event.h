@@ -9,6 +9,7 @@
  *             index-announced    CREATE INDEX CONCURRENTLY has written its rows, and has not committed; no interrupt is served here
  *             index-built        ... every node has it, and it is no part of the schema yet
  *             index-looked       ... and the early look for duplicates, of a unique one, is over
+ *             index-adopting     ... and the last step has its snapshot, but no lock yet
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
  *             split-planned      split_group() has chosen the tables, and has not locked them yet

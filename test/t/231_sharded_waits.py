@@ -78,6 +78,21 @@ def a_concurrent_build_and_reindex_do_not_deadlock(c):
 
 
 @test
+def a_concurrent_build_gives_way_to_a_reindex_that_waits_for_it(c):
+    create(c, "sampled")
+    make(c, "CREATE TABLE single (id int PRIMARY KEY, n int)")
+    for table in "sampled", "single":
+        with Session(c, 1, "SET nodedb.stop_at = 'index-adopting'") as build, \
+                Session(c, 1) as reindex:
+            build.start("CREATE INDEX CONCURRENTLY ON %s (n)" % table)
+            stopped(c, 1, "index-adopting", build.pid)
+            await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY %s_pkey" % table))
+            poll("the build", lambda: not release(c, 1, "index-adopting") and not build.busy(),
+                 SECONDS)
+            equal((reindex.end(), build.end()), ("ok", "ok"), table)
+
+
+@test
 def writers_continue_while_a_concurrent_build_waits_for_maintenance_of_a_shard(c):
     keys = create(c, "vacuumed")
     for node, kind in ((1, "INDEX"), (2, "UNIQUE INDEX")):

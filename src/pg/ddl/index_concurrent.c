@@ -987,6 +987,7 @@ static void adopt(Build *b)
 
 	begin();
 	refuse_if_renamed(b);
+	STOP_EVENT("index-adopting");
 	prepare_table_for_adoption(b);
 	session_internal(remove_rows, b);
 	/* that it is there already is no news to the client */
@@ -1016,19 +1017,26 @@ static void forget_adoption(void)
 	ddl_becoming_unique = (DdlBecomingUnique){0};
 	ddl_adopting = InvalidOid;
 	ddl_adopting_remote = false;
+	lock_waiting_set_yielding(false);
 }
 
 /*
  * The builders hold no lock any more, so other commands can conflict with this step where they would
- * wait on one server. Returns false if that has happened, and `may_retry`.
+ * wait on one server. Returns false if that has happened, and tries are left.
+ *
+ * The first TRIES give way in every deadlock, because this step can be repeated. A REINDEX
+ * CONCURRENTLY cannot, and waits for this transaction once it has seen its snapshot or a lock.
  */
-static bool try_to_adopt(Build *b, bool may_retry)
+static bool try_to_adopt(Build *b, int tries)
 {
+	bool may_retry = tries < 2 * TRIES;
 	volatile bool is_adopted = true;
 
+	lock_waiting_set_yielding(tries <= TRIES);
 	PG_TRY();
 	{
 		adopt(b);
+		lock_waiting_set_yielding(false);
 	}
 	PG_CATCH();
 	{
@@ -1251,7 +1259,7 @@ static bool run_build(Build *b)
 		if (b->conclude != NULL)
 			conclude_rebuild(b);
 		else
-			for (int tries = 1; !try_to_adopt(b, tries < TRIES); tries++)
+			for (int tries = 1; !try_to_adopt(b, tries); tries++)
 				CHECK_FOR_INTERRUPTS();
 	}
 	PG_CATCH();
