@@ -730,6 +730,8 @@ read_before_any_plan(QueryDesc *query)
 void
 read_object_access(ObjectAccessType access, Oid class_id, Oid object, int sub, void *arg)
 {
+	if (access == OAT_FUNCTION_EXECUTE)
+		read_schema_note_function(object);
 	if (access == OAT_FUNCTION_EXECUTE && !reader_called && concerned() && function_reads(object))
 		reader_called = true;
 	/* A simple expression of PL/pgSQL starts no plan, and such a function ties the transaction to its snapshot. */
@@ -783,12 +785,13 @@ start_after_wait(QueryDesc *query, const ExecutorCall *call)
 	bool		renewable = query->snapshot != NULL && read_is_renewable(query);
 
 	reader_called = false;
+	read_schema_before_start();
 	starts_parallel_plan = query->plannedstmt->parallelModeNeeded;
 	start_plan(query, call);
 	starts_parallel_plan = outer_is_parallel;
 	calls = reader_called || (renewable && query->plannedstmt->resultRelations != NIL && concerned() && read_stable_is_called_for_rows(query));
 	reader_called = outer;
-	if (!calls || (call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !must_wait_again(query, renewable))
+	if ((call->eflags & EXEC_FLAG_EXPLAIN_ONLY) || !((calls && must_wait_again(query, renewable)) || read_schema_is_used_by(query)))
 		return calls;
 	/* Nothing was executed. End it without ExecutorFinish(), which would run data-modifying WITH queries; wait; start again. */
 	if (!(query->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS))
@@ -798,7 +801,7 @@ start_after_wait(QueryDesc *query, const ExecutorCall *call)
 	before_executor(query, true);
 	start_plan(query, call);
 	reader_called = outer;
-	return true;
+	return calls;
 }
 
 void
@@ -1136,6 +1139,8 @@ read_utility(UtilityCall *call)
 	NodeTag		kind = nodeTag(plan->utilityStmt);
 	ReadView   *copy_view;
 
+	if (call->context == PROCESS_UTILITY_TOPLEVEL && (kind == T_CallStmt || kind == T_DoStmt))
+		read_schema_before_procedure(plan->utilityStmt);
 	read_before_utility(plan, call->context);
 	copy_view = view_for_copy(plan);
 	close_gaps_for_copy(plan);

@@ -243,6 +243,12 @@ extern void read_again(QueryDesc *query);
 
 /* Returns false if the query is to be planned again (read_again.c). */
 extern bool read_schema_before_query(QueryDesc *query, bool must_read);
+/* Call these before, during and after the start of a plan. If the last returns true, wait and start again. */
+extern void read_schema_before_start(void);
+extern void read_schema_note_function(Oid function);
+extern bool read_schema_is_used_by(const QueryDesc *query);
+/* For a client's CALL or DO. */
+extern void read_schema_before_procedure(const Node *command);
 /* These fail with 40001 if the client's parameters were converted under an old schema. */
 extern void read_schema_check_parameters(void);
 extern void read_schema_before_run(const QueryDesc *query);

@@ -9,7 +9,8 @@
  * Invariants:
  * 1. A message that arrives in such a period waits for all schema changes before it uses a replicated
  *    table, or before a function changes anything replicated. That includes a plain INSERT, and a
- *    query whose partitions are all pruned.
+ *    query whose partitions are all pruned. Catalog queries and calls of functions wait too
+ *    (read_schema_use.c).
  * 2. If that outdates the plan, the statement is planned again or fails with 40001. A change of
  *    anything but relations, or of a row type, is assumed to do so, because a plan does not name all
  *    that it depends on. Parameters cannot be converted again, so outdated ones always give 40001.
@@ -20,6 +21,7 @@
  */
 #include "read_function.h"
 #include "read_internal.h"
+#include "read_schema_use.h"
 
 #include "portal.h"
 
@@ -55,6 +57,7 @@ static TimestampTz settled_message = 0; /* the message that took the transaction
 static const List *watched_relations = NIL;
 static bool is_outdated = false;
 static bool has_failed_function = false;
+static SchemaUse function_use = SCHEMA_USE_NONE; /* of the plan that is starting */
 
 static void relation_changed(Datum arg, Oid relid)
 {
@@ -228,6 +231,52 @@ bool read_schema_before_query(QueryDesc *query, bool must_read)
 	if (has_portal_parameters(query))
 		read_schema_check_parameters();
 	return true;
+}
+
+/* A function's own queries are covered by the decision about its caller. */
+static bool may_wait_without_table(void)
+{
+	return nodedb_shared != NULL && unlikely(must_wait()) && nodedb_replicate_ddl &&
+		   !user_code_may_be_running() && read_is_concerned();
+}
+
+void read_schema_before_start(void)
+{
+	if (!user_code_may_be_running())
+		function_use = SCHEMA_USE_NONE;
+}
+
+void read_schema_note_function(Oid function)
+{
+	if (may_wait_without_table())
+	{
+		SchemaUse use = schema_use_of_function(function);
+
+		function_use = Max(function_use, use);
+	}
+}
+
+bool read_schema_is_used_by(const QueryDesc *query)
+{
+	SchemaUse use;
+
+	if (!may_wait_without_table())
+		return false;
+	use = schema_use_of_plan(query->plannedstmt);
+	return schema_use_must_wait(Max(function_use, use));
+}
+
+/* A DO block is not compiled yet, but the arguments of CALL are analyzed. */
+void read_schema_before_procedure(const Node *command)
+{
+	const CallStmt *call = IsA(command, CallStmt) ? (const CallStmt *) command : NULL;
+
+	if (!may_wait_without_table() ||
+		(call != NULL && !schema_use_must_wait(schema_use_of_function(call->funcexpr->funcid))))
+		return;
+	(void) await_changes(false);
+	if (call != NULL && was_replayed(SCHEMA_REACHES_RELATIONS))
+		raise_outdated();
 }
 
 void read_schema_before_run(const QueryDesc *query)
