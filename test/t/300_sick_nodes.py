@@ -177,6 +177,24 @@ def long_work_does_not_wait_for_a_stopped_applier(c):
     await_service(c)
 
 
+@test
+def a_table_lock_does_not_wait_for_an_applier_that_stops_during_the_request(c):
+    """Nothing is committed meanwhile, so no backlog shows that the applier has stopped."""
+    await_service(c)
+    make(c, "CREATE TABLE altered (id int)")
+    with Session(c, SICK) as writer, Session(c, 1, "SET lock_timeout = '30s'") as alter:
+        writer.execute("BEGIN; INSERT INTO altered VALUES (1)")
+        alter.start("ALTER TABLE altered ADD n int")
+        poll("the queued request", lambda: local(
+            c, SICK, "SELECT min(pid) FROM pg_locks WHERE relation = 'altered'::regclass"
+            " AND NOT granted"), SECONDS)
+        with paused(c, SICK, "applier"):
+            writer.execute("ROLLBACK")
+            equal(alter.end(), "ok")
+    await_service(c)
+    equal(c.execute(SICK, "SELECT n FROM altered"), [])
+
+
 @long_test
 def slow_data_disk(c):
     check_sickness(c, lambda: disk_fault(c, "data", 200), ["FAR BEHIND"])

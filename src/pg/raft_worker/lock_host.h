@@ -32,6 +32,8 @@ extern void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index);
 /* All other nodes have locked the table for a request of this node. */
 extern void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index);
 extern bool lock_visits_turn(uint64 now_ms);
+/* An applier that has begun to lock a table for another node, which still waits for it, or 0. */
+extern int lock_visits_awaited_applier(void);
 
 /* ---- lock_waits.c ---- */
 

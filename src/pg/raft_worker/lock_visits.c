@@ -232,6 +232,16 @@ static bool report_visit(uint32 i)
 	return true;
 }
 
+int lock_visits_awaited_applier(void)
+{
+	SharedVisit visit;
+
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (unreported[i] && lock_shared_visit(i, &visit) && visit.progress == VISIT_WAITING)
+			return database_workers_applier_pid(visit.note.database);
+	return 0;
+}
+
 bool lock_visits_turn(uint64 now_ms)
 {
 	bool reported = skipped != NIL;

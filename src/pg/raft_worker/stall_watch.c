@@ -7,10 +7,12 @@
  *
  * Invariants:
  * 1. A process that works, sleeps or waits for a lock is never reported.
- * 2. Nothing is examined while the applier advances and no bulk applier has a transaction.
+ * 2. Nothing is examined while the applier advances, no bulk applier has a transaction, and no other
+ *    node waits for a table lock here.
  */
 #include "stall_watch.h"
 
+#include "lock_host.h"
 #include "prepare.h"
 
 #include "bulk.h"
@@ -86,6 +88,7 @@ static int find_process_at_turn(uint64 turn)
 int stall_watch_find(void)
 {
 	static Suspect at_turn;
+	static Suspect locker;
 	static Suspect *bulks = NULL;
 	static uint64 sampled_ms = 0;
 	static uint64 sampled_turn = 0;
@@ -109,6 +112,8 @@ int stall_watch_find(void)
 		if (is_stalled(&bulks[i], pid, now_ms) && blocks_any_process(pid))
 			stalled = pid;
 	}
+	if (is_stalled(&locker, lock_visits_awaited_applier(), now_ms))
+		stalled = locker.pid;
 	if (is_stalled(&at_turn, stands ? find_process_at_turn(turn) : 0, now_ms))
 		stalled = at_turn.pid;
 	return stalled;

@@ -148,6 +148,20 @@ bool database_workers_applier_failed(Oid database)
 	return failed;
 }
 
+int database_workers_applier_pid(Oid database)
+{
+	const DatabaseWorker *worker;
+	int pid;
+
+	if (database == DATABASE_ID_HOME)
+		return nodedb_shared->applier_pid;
+	SpinLockAcquire(&database_workers->lock);
+	worker = find_entry(WORKER_APPLIER, database);
+	pid = worker != NULL ? worker->pid : 0;
+	SpinLockRelease(&database_workers->lock);
+	return pid;
+}
+
 bool database_workers_is_applier(int pid)
 {
 	bool found = pid == nodedb_shared->applier_pid;

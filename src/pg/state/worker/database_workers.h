@@ -64,6 +64,8 @@ extern void database_workers_shmem_init(void *at, bool found);
 extern void database_workers_wake(WorkerKind kind, Oid database, uint32 requests);
 /* Wake or start one database's applier. */
 extern void database_workers_wake_applier(Oid database);
+/* Returns 0 if it is not running. */
+extern int database_workers_applier_pid(Oid database);
 /* Wake the applier that is replaying, and the one whose ticket is next. */
 extern void database_workers_wake_next_applier(void);
 /* Find the appliers' first open ticket. Returns false if they have none. */
