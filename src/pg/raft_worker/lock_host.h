@@ -32,8 +32,11 @@ extern void lock_visits_leave(void *ctx, LockVisitId id, uint64_t index);
 /* All other nodes have locked the table for a request of this node. */
 extern void lock_visits_complete(LockOwnerId owner, uint32 number, uint64 index);
 extern bool lock_visits_turn(uint64 now_ms);
-/* An applier that has begun to lock a table for another node, which still waits for it, or 0. */
-extern int lock_visits_awaited_applier(void);
+/*
+ * Of the appliers that are locking a table for another node, the one with the lowest process ID from
+ * `first_pid` on, or 0.
+ */
+extern int lock_visits_awaited_applier(int first_pid);
 
 /* ---- lock_waits.c ---- */
 

@@ -232,14 +232,20 @@ static bool report_visit(uint32 i)
 	return true;
 }
 
-int lock_visits_awaited_applier(void)
+int lock_visits_awaited_applier(int first_pid)
 {
 	SharedVisit visit;
+	int found = 0;
 
 	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
 		if (unreported[i] && lock_shared_visit(i, &visit) && visit.progress == VISIT_WAITING)
-			return database_workers_applier_pid(visit.note.database);
-	return 0;
+		{
+			int pid = database_workers_applier_pid(visit.note.database);
+
+			if (pid != 0 && pid >= first_pid && (found == 0 || pid < found))
+				found = pid;
+		}
+	return found;
 }
 
 bool lock_visits_turn(uint64 now_ms)

@@ -85,10 +85,27 @@ static int find_process_at_turn(uint64 turn)
 	return blockers != NIL ? linitial_int(blockers) : proc->pid;
 }
 
+/* Watches one applier at a time, and turns to the next when that one has shown a sign of life. */
+static int find_stalled_locker(uint64 now_ms)
+{
+	static Suspect locker;
+	int pid = locker.pid;
+
+	if (pid != 0 && lock_visits_awaited_applier(pid) == pid)
+	{
+		if (is_stalled(&locker, pid, now_ms))
+			return pid;
+		if (locker.advanced_ms != now_ms)
+			return 0;
+	}
+	pid = lock_visits_awaited_applier(pid + 1);
+	(void) is_stalled(&locker, pid != 0 ? pid : lock_visits_awaited_applier(0), now_ms);
+	return 0;
+}
+
 int stall_watch_find(void)
 {
 	static Suspect at_turn;
-	static Suspect locker;
 	static Suspect *bulks = NULL;
 	static uint64 sampled_ms = 0;
 	static uint64 sampled_turn = 0;
@@ -103,7 +120,7 @@ int stall_watch_find(void)
 		bulks = MemoryContextAllocZero(TopMemoryContext, bulk_count() * sizeof(Suspect));
 	sampled_ms = now_ms;
 	sampled_turn = turn;
-	stalled = 0;
+	stalled = find_stalled_locker(now_ms);
 	for (int i = 0; i < bulk_count(); i++)
 	{
 		BulkState state = (BulkState) pg_atomic_read_u32(&nodedb_bulks[i].state);
@@ -112,8 +129,6 @@ int stall_watch_find(void)
 		if (is_stalled(&bulks[i], pid, now_ms) && blocks_any_process(pid))
 			stalled = pid;
 	}
-	if (is_stalled(&locker, lock_visits_awaited_applier(), now_ms))
-		stalled = locker.pid;
 	if (is_stalled(&at_turn, stands ? find_process_at_turn(turn) : 0, now_ms))
 		stalled = at_turn.pid;
 	return stalled;
