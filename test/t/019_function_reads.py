@@ -159,6 +159,16 @@ def an_unrelated_commit_does_not_fail_the_first_read(c):
 
 
 @test
+def a_built_in_function_that_runs_a_query_can_come_first(c):
+    make(c, "COMMENT ON TABLE t IS 'known'; CREATE VIEW shown AS SELECT 1 AS n")
+    for level in "REPEATABLE READ", "SERIALIZABLE":
+        for sql, expected in (("obj_description('t'::regclass, 'pg_class')", "known"),
+                              ("pg_get_viewdef('shown')", " SELECT 1 AS n;")):
+            equal(while_behind(c, "INSERT INTO other DEFAULT VALUES",
+                               lambda s, sql=sql: s.value("SELECT " + sql), level), expected)
+
+
+@test
 def a_function_can_catch_an_error_after_its_first_read(c):
     """The read replaces a snapshot that the caller has pushed outside the subtransaction."""
     make(c, *(f"""CREATE FUNCTION {name}() RETURNS int {volatility} LANGUAGE plpgsql AS

@@ -34,9 +34,9 @@ TABLE = "CREATE TABLE t (id int); INSERT INTO t VALUES (1);"
 BODY = ("CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql"
         " AS $$DECLARE n int = nextval('s'); BEGIN INSERT INTO t VALUES (%d); RETURN 0; END$$;")
 ROUTINE = "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN %s RETURN 0; END';"
-# The argument of EXECUTE is evaluated before any plan starts, so f() begins without a wait.
-PREPARED = "PREPARE q(int) AS SELECT $1;"
-UNCHECKED = "EXECUTE q(f())"
+# The planner calls this function, so f() begins without a wait.
+EARLY = "CREATE FUNCTION early() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN f(); END'"
+UNCHECKED = "SELECT early()"
 # These changes are missed one at a time: the schema, the change, and then the columns of CASES.
 SINGLE_CASES = [
     ("CREATE TYPE e AS ENUM ('a', 'b'); CREATE TABLE t (id int, label e);"
@@ -47,7 +47,7 @@ SINGLE_CASES = [
      "SELECT", "INSERT INTO t DEFAULT VALUES RETURNING id", "2"),
     (TABLE + "CREATE SCHEMA tenant", "CREATE TABLE tenant.t AS SELECT 2 AS id",
      "SET search_path = tenant, public", "DELETE FROM t RETURNING id", "2"),
-    (TABLE + "CREATE SEQUENCE s CACHE 20;" + BODY % 1, BODY % 2, PREPARED, UNCHECKED, "40001"),
+    (TABLE + "CREATE SEQUENCE s CACHE 20;" + BODY % 1, BODY % 2, "SELECT", UNCHECKED, "40001"),
     ("CREATE SEQUENCE s; CREATE ROLE setter; GRANT ALL ON s TO setter",
      "REVOKE ALL ON s FROM setter",
      "SET ROLE setter", "SELECT setval('s', 7)", "42501"),
@@ -67,7 +67,7 @@ SINGLE_CASES = [
 ] + [(TABLE, "DROP TABLE t", "SELECT",
       "CREATE TABLE IF NOT EXISTS t (id int); SELECT count(*) FROM t", "0")] * 3 + [
     (TABLE + "SELECT lo_unlink(oid) FROM pg_largeobject_metadata; SELECT lo_create(7);"
-     + ROUTINE % change, ROUTINE % "", PREPARED + "BEGIN", UNCHECKED, "40001")
+     + ROUTINE % change, ROUTINE % "", "BEGIN", UNCHECKED, "40001")
     for change in ("TRUNCATE t;", "DROP TABLE t;", "PERFORM lo_unlink(7);", "NOTIFY job;")]
 INLINED = "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN %s;"
 PROCEDURE = "CREATE OR REPLACE PROCEDURE p() LANGUAGE plpgsql AS 'BEGIN %s END';"
@@ -75,9 +75,9 @@ SINGLE_CASES += [
     ("SELECT lo_create(8);" + INLINED % "lo_unlink(8)", INLINED % "0", "BEGIN", "SELECT f()",
      "40001"),
     ("CREATE SEQUENCE s;" + ROUTINE % "PERFORM setval($$s$$, 7);", ROUTINE % "",
-     PREPARED + "BEGIN", UNCHECKED, "40001"),
+     "BEGIN", UNCHECKED, "40001"),
     (TABLE + ROUTINE % "BEGIN DELETE FROM t; EXCEPTION WHEN OTHERS THEN END; TRUNCATE t;",
-     ROUTINE % "", PREPARED + "SET nodedb.statement_retries = 0", UNCHECKED, "40001"),
+     ROUTINE % "", "SET nodedb.statement_retries = 0", UNCHECKED, "40001"),
     (TABLE + PROCEDURE % "BEGIN DELETE FROM t; EXCEPTION WHEN OTHERS THEN ROLLBACK; END;"
      " TRUNCATE t;", PROCEDURE % "", "SET nodedb.statement_retries = 0", "CALL p()", "40001"),
     ("SELECT lo_create(9);" + INLINED % "lo_unlink(9)", INLINED % "0",
@@ -86,12 +86,12 @@ SINGLE_CASES += [
      "DROP TABLE pair; CREATE TABLE pair (b int, a int)",
      "SELECT ROW(1, 2)::pair", "UPDATE t SET id = (ROW(1, 2)::pair).a RETURNING id", "2")]
 SINGLE_CASES += [
-    (TABLE + ROUTINE % body, "CREATE TABLE k ()", PREPARED + "BEGIN", UNCHECKED, "40001")
+    (TABLE + ROUTINE % body, "CREATE TABLE k ()", "BEGIN", UNCHECKED, "40001")
     for body in ("BEGIN PERFORM FROM k; EXCEPTION WHEN OTHERS THEN DELETE FROM t; END;",
                  "IF to_regclass($$k$$) IS NULL THEN TRUNCATE t; END IF;")]
 # These use no replicated table: what the session has done before, its statement, and the result.
 CATALOG_SCHEMA = ROUTINE % "IF to_regclass($$k$$) IS NULL THEN RETURN 1; END IF;"
-CATALOG_CHANGE = "CREATE TABLE k (a int, b int); COMMENT ON TABLE k IS 'new'"
+CATALOG_CHANGE = "CREATE TABLE k (a int, b int)"
 CATALOG_CASES = [
     (before, statement, expected) for before in ("SELECT", "BEGIN") for statement, expected in (
         ("SELECT f()", "0"),
@@ -99,8 +99,19 @@ CATALOG_CASES = [
         ("SELECT count(*) FROM information_schema.columns WHERE table_name = 'k'", "2"),
         ("SELECT count(*) FROM pg_tables WHERE tablename = 'k'", "1"),
         ("DO $$ BEGIN ASSERT to_regclass('k') IS NOT NULL; END $$; SELECT 1", "1"))] + [
-    ("PREPARE q AS SELECT count(*) FROM pg_class WHERE relname = 'k'", "EXECUTE q", "1")]
+    ("PREPARE q AS SELECT count(*) FROM pg_class WHERE relname = 'k'", "EXECUTE q", "1"),
+    ("PREPARE q(int) AS SELECT $1", "EXECUTE q(f())", "0")]
+FOLDED = "CREATE OR REPLACE FUNCTION f() RETURNS int IMMUTABLE RETURN %d"
 SINGLE_CASES += [
+    (FOLDED % 1, FOLDED % 2, "SELECT", "SELECT f()", "2"),
+    (FOLDED % 1, FOLDED % 2, "PREPARE q AS SELECT f(); EXECUTE q", "EXECUTE q", "40001"),
+    ("CREATE TYPE e AS ENUM ('a')", "ALTER TYPE e RENAME VALUE 'a' TO 'b'", "SELECT",
+     "SELECT 'a'::e", "57P03"),
+    (TABLE, "DROP TABLE t", "SELECT", "SELECT 't'::regclass::oid > 0", "57P03"),
+    ("CREATE VIEW v AS SELECT 1 AS n", "CREATE OR REPLACE VIEW v AS SELECT 2 AS n", "SELECT",
+     "SELECT pg_get_viewdef('v')", " SELECT 2 AS n;"),
+    (TABLE, "CREATE SCHEMA preferred", "SET search_path = preferred, public",
+     "SELECT current_schema()", "preferred"),
     (INLINED % "1", INLINED % "2", "SELECT", "SELECT f()", "2"),
     (ROUTINE % "RETURN 1;", ROUTINE % "RETURN 2;", "SELECT", "SELECT f()", "2"),
     (TABLE, "CREATE ROLE latecomer IN ROLE pg_monitor", "SELECT",
@@ -192,7 +203,7 @@ def a_node_with_a_backlog(c):
 @test
 def each_kind_of_change_is_noticed_by_itself(c):
     for schema, change, before, statement, expected in SINGLE_CASES:
-        make(c, RESET, schema)
+        make(c, RESET, EARLY, schema)
         with c.connect(3) as session:
             session.execute(before)
             with paused(c, 3, "applier"):
@@ -217,6 +228,8 @@ def catalog_queries_and_functions_wait_but_monitoring_does_not(c):
                 send_and_await_wait(c, session, statement)
             for statement in ("SELECT 1, now(), pg_is_in_recovery()", "SELECT nodedb.status()",
                               "SELECT FROM pg_stat_activity", "TABLE nodedb.nodes",
+                              "SELECT current_setting('port'), extract(epoch FROM now())",
+                              "TABLE pg_replication_slots", "SELECT datname FROM pg_stat_database",
                               "SELECT FROM pg_locks JOIN pg_class ON oid = relation"):
                 monitor.execute(statement)
         for session, (_, statement, expected) in zip(sessions, CATALOG_CASES):
@@ -333,6 +346,19 @@ def a_resumed_node_does_not_deny_a_new_table(c):
             equal(error.sqlstate, "57P03")
         c.wait_ready()
         fails("42P01", session.execute, "TABLE missing")
+
+
+@test
+def a_resumed_node_does_not_show_its_old_catalogs(c):
+    """Until its raft worker has run again, the node counts as unresponsive."""
+    make(c, RESET)
+    with c.connect(3) as session, paused(c, 3, "raft worker") as resume:
+        poll("its absence", lambda: local(c, 3, "SELECT reason FROM nodedb.ready()"))
+        poll("a leader", lambda: c.leader(1, 1) in (1, 2))
+        c.execute(1, "CREATE TABLE k ()")
+        send_and_await_wait(c, session, "SELECT to_regclass('k')")
+        resume()
+        equal(session.result(), [("k",)])
 
 
 @test

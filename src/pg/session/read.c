@@ -55,6 +55,7 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_replication_origin.h"
 #include "commands/trigger.h"
@@ -266,6 +267,23 @@ is_last_statement(void)
 	return p == NULL || (list_length(p->stmts) <= 1 && portal_is_last(p));
 }
 
+/* Those that are written in SQL, such as obj_description(), and those that print a rule. */
+static bool
+built_in_runs_query(Oid function)
+{
+	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+	Form_pg_proc form;
+	bool		runs;
+
+	if (!HeapTupleIsValid(tuple))
+		return false;
+	form = (Form_pg_proc) GETSTRUCT(tuple);
+	runs = (form->prolang == SQLlanguageId && form->provolatile != PROVOLATILE_IMMUTABLE) ||
+		namestrcmp(&form->proname, "pg_get_viewdef") == 0 || namestrcmp(&form->proname, "pg_get_ruledef") == 0;
+	ReleaseSysCache(tuple);
+	return runs;
+}
+
 /*
  * May this function read tables under the snapshot of the statement that calls it? A VOLATILE one takes snapshots of its own in READ COMMITTED,
  * and the queries inside wait for themselves. With one snapshot per transaction it is too late then, and a parallel worker cannot wait.
@@ -320,7 +338,8 @@ function_reads(Oid function)
 			case F_PG_REPLICATION_ORIGIN_PROGRESS:
 				return IsolationUsesXactSnapshot() && serving_check().ready;
 			default:
-				return false;
+				/* In a block, a query of the catalogs makes the snapshot final too. */
+				return read_is_unsettled() && IsTransactionBlock() && built_in_runs_query(function);
 		}
 	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	if (!HeapTupleIsValid(tuple))
@@ -1139,8 +1158,8 @@ read_utility(UtilityCall *call)
 	NodeTag		kind = nodeTag(plan->utilityStmt);
 	ReadView   *copy_view;
 
-	if (call->context == PROCESS_UTILITY_TOPLEVEL && (kind == T_CallStmt || kind == T_DoStmt))
-		read_schema_before_procedure(plan->utilityStmt);
+	if (call->context == PROCESS_UTILITY_TOPLEVEL)
+		read_schema_before_command(plan->utilityStmt);
 	read_before_utility(plan, call->context);
 	copy_view = view_for_copy(plan);
 	close_gaps_for_copy(plan);

@@ -27,6 +27,7 @@
  */
 #include "read_function.h"
 #include "read_internal.h"
+#include "read_schema_use.h"
 #include "util/rethrow.h"
 
 #include "tid_flow.h"
@@ -231,11 +232,13 @@ static void confirm_error(MemoryContext context)
 PlannedStmt *read_deferred_plan(Query *query, PlannerCall *call)
 {
 	List *tid_flow = tid_flow_examine(query);
+	NamedObjects objects = schema_use_before_planning(query);
 	PlannedStmt *plan;
 
 	read_function_before_planning(query);
 	read_tids_planning(query);
 	CONFIRMING_ERRORS(plan = planner_next(query, call));
+	schema_use_after_planning(plan, objects);
 	tid_flow_attach(plan, tid_flow);
 	return plan;
 }

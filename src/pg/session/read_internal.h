@@ -247,8 +247,8 @@ extern bool read_schema_before_query(QueryDesc *query, bool must_read);
 extern void read_schema_before_start(void);
 extern void read_schema_note_function(Oid function);
 extern bool read_schema_is_used_by(const QueryDesc *query);
-/* For a client's CALL or DO. */
-extern void read_schema_before_procedure(const Node *command);
+/* For a client's utility statement. */
+extern void read_schema_before_command(const Node *command);
 /* These fail with 40001 if the client's parameters were converted under an old schema. */
 extern void read_schema_check_parameters(void);
 extern void read_schema_before_run(const QueryDesc *query);

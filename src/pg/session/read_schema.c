@@ -266,16 +266,23 @@ bool read_schema_is_used_by(const QueryDesc *query)
 	return schema_use_must_wait(Max(function_use, use));
 }
 
-/* A DO block is not compiled yet, but the arguments of CALL are analyzed. */
-void read_schema_before_procedure(const Node *command)
+/* EXECUTE evaluates its arguments before it starts a plan. */
+static SchemaUse use_of_command(const Node *command)
 {
-	const CallStmt *call = IsA(command, CallStmt) ? (const CallStmt *) command : NULL;
+	if (IsA(command, CallStmt))
+		return schema_use_of_function(((const CallStmt *) command)->funcexpr->funcid);
+	if (IsA(command, ExecuteStmt) && ((const ExecuteStmt *) command)->params != NIL)
+		return SCHEMA_USE_CATALOGS;
+	return IsA(command, DoStmt) ? SCHEMA_USE_CODE : SCHEMA_USE_NONE;
+}
 
-	if (!may_wait_without_table() ||
-		(call != NULL && !schema_use_must_wait(schema_use_of_function(call->funcexpr->funcid))))
+void read_schema_before_command(const Node *command)
+{
+	if (!may_wait_without_table() || !schema_use_must_wait(use_of_command(command)))
 		return;
 	(void) await_changes(false);
-	if (call != NULL && was_replayed(SCHEMA_REACHES_RELATIONS))
+	/* The others are not analyzed yet. */
+	if (IsA(command, CallStmt) && was_replayed(SCHEMA_REACHES_RELATIONS))
 		raise_outdated();
 }
 

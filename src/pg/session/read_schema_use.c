@@ -11,24 +11,56 @@
 #include "read_schema_use.h"
 
 #include "nodedb.h"
+#include "state/commit/schema_version.h"
 #include "state/member/serving.h"
+#include "util/latch_sleep.h"
 #include "util/user_code.h"
 
-static bool reports_activity(const char *function_name)
+#include "catalog/pg_type.h"
+#include "nodes/nodeFuncs.h"
+#include "parser/parse_coerce.h"
+
+#define RECOVERY_WAIT_MS 1000
+#define POLL_MS 10
+
+/* ---- functions and relations ---- */
+
+/* For the name of a built-in function or view. */
+static bool reports_activity(const char *name)
 {
-	return strncmp(function_name, "pg_stat_get_", strlen("pg_stat_get_")) == 0 ||
-		   strcmp(function_name, "pg_lock_status") == 0;
+	static const char *const prefixes[] = {"pg_stat_",		  "pg_statio_",	  "pg_lock",
+										   "pg_replication_", "pg_prepared_", "pg_settings"};
+
+	for (int i = 0; i < lengthof(prefixes); i++)
+		if (strncmp(name, prefixes[i], strlen(prefixes[i])) == 0)
+			return true;
+	return false;
 }
 
-/* PostgreSQL's lookup functions, such as to_regclass(), are STABLE and PARALLEL SAFE. */
+static bool is_time(Oid type)
+{
+	return TypeCategory(type) == TYPCATEGORY_DATETIME;
+}
+
+/* A built-in function is STABLE because it reads the catalogs, the session's state or its time zone. */
+static bool looks_up_objects(const FormData_pg_proc *function)
+{
+	const char *name = NameStr(function->proname);
+
+	if (function->provolatile != PROVOLATILE_STABLE || is_time(function->prorettype) ||
+		strcmp(name, "current_setting") == 0)
+		return false;
+	for (int i = 0; i < function->pronargs; i++)
+		if (is_time(function->proargtypes.values[i]))
+			return false;
+	return function->pronargs > 0 || strcmp(name, "current_schema") == 0;
+}
+
 static SchemaUse use_of_built_in(const FormData_pg_proc *function)
 {
 	if (reports_activity(NameStr(function->proname)))
 		return SCHEMA_USE_MONITORING;
-	return function->provolatile == PROVOLATILE_STABLE &&
-				   function->proparallel == PROPARALLEL_SAFE && function->pronargs > 0
-			   ? SCHEMA_USE_CATALOGS
-			   : SCHEMA_USE_NONE;
+	return looks_up_objects(function) ? SCHEMA_USE_CATALOGS : SCHEMA_USE_NONE;
 }
 
 SchemaUse schema_use_of_function(Oid function)
@@ -52,40 +84,119 @@ SchemaUse schema_use_of_function(Oid function)
 
 static SchemaUse use_of_relation(Oid relid)
 {
-	if (relid < FirstUnpinnedObjectId)
-		return SCHEMA_USE_CATALOGS;
-	if (relid < FirstNormalObjectId)
-		return SCHEMA_USE_NONE; /* a system view, whose catalogs are listed too */
-	if (get_rel_namespace(relid) == nodedb_schema_oid())
+	/* A regclass constant can name a relation that is gone. */
+	const char *name = get_rel_name(relid);
+
+	if (name != NULL && (relid < FirstNormalObjectId
+							 ? get_rel_relkind(relid) == RELKIND_VIEW && reports_activity(name)
+							 : get_rel_namespace(relid) == nodedb_schema_oid()))
 		return SCHEMA_USE_MONITORING;
-	return get_rel_persistence(relid) == RELPERSISTENCE_TEMP ? SCHEMA_USE_NONE
-															 : SCHEMA_USE_CATALOGS;
+	return SCHEMA_USE_CATALOGS;
 }
 
 SchemaUse schema_use_of_plan(const PlannedStmt *plan)
 {
-	/* These name the functions and domains that the planner has inlined or evaluated. */
 	SchemaUse use = plan->invalItems != NIL ? SCHEMA_USE_CATALOGS : SCHEMA_USE_NONE;
 	ListCell *cell;
 
 	foreach (cell, plan->relationOids)
 	{
-		/* A regclass constant can name a relation that is gone. */
-		SchemaUse one = get_rel_relkind(lfirst_oid(cell)) != '\0'
-							? use_of_relation(lfirst_oid(cell))
-							: SCHEMA_USE_CATALOGS;
+		SchemaUse one = use_of_relation(lfirst_oid(cell));
 
 		use = Max(use, one);
 	}
 	return use;
 }
 
+/* ---- objects that the planner replaces with constants ---- */
+
+static void add_item(NamedObjects *objects, int cache, Oid object)
+{
+	PlanInvalItem *item = makeNode(PlanInvalItem);
+
+	item->cacheId = cache;
+	item->hashValue = GetSysCacheHashValue1(cache, ObjectIdGetDatum(object));
+	objects->items = lappend(objects->items, item);
+}
+
+static bool add_function(Oid function, void *objects)
+{
+	if (function >= FirstNormalObjectId)
+		add_item(objects, PROCOID, function);
+	return false;
+}
+
+/* Such as regtype or regconfig. */
+static bool is_oid_alias(Oid type)
+{
+	return type != INT4OID && type != OIDOID && IsBinaryCoercible(type, OIDOID);
+}
+
+static void add_constant(NamedObjects *objects, const Const *constant)
+{
+	Oid type = constant->consttype;
+
+	if (type == REGCLASSOID && !constant->constisnull)
+		objects->relations =
+			lappend_oid(objects->relations, DatumGetObjectId(constant->constvalue));
+	else if (type >= FirstNormalObjectId ||
+			 (constant->constlen == sizeof(Oid) && is_oid_alias(type)))
+		add_item(objects, TYPEOID, type);
+}
+
+static bool add_objects(Node *node, void *objects)
+{
+	if (node == NULL)
+		return false;
+	if (IsA(node, Query))
+		return query_tree_walker((Query *) node, add_objects, objects, 0);
+	if (IsA(node, Const))
+		add_constant(objects, (Const *) node);
+	else if (IsA(node, RowExpr) && ((RowExpr *) node)->row_typeid >= FirstNormalObjectId)
+		add_item(objects, TYPEOID, ((RowExpr *) node)->row_typeid);
+	(void) check_functions_in_node(node, add_function, objects);
+	return expression_tree_walker(node, add_objects, objects);
+}
+
+NamedObjects schema_use_before_planning(Query *query)
+{
+	NamedObjects objects = {0};
+	ListCell *cell;
+
+	/* Its relations decide about such a query. */
+	foreach (cell, query->rtable)
+		if (lfirst_node(RangeTblEntry, cell)->rtekind == RTE_RELATION)
+			return objects;
+	if (!user_code_may_be_running())
+		(void) add_objects((Node *) query, &objects);
+	return objects;
+}
+
+void schema_use_after_planning(PlannedStmt *plan, NamedObjects objects)
+{
+	plan->relationOids = list_concat(plan->relationOids, objects.relations);
+	plan->invalItems = list_concat(plan->invalItems, objects.items);
+}
+
+/* ---- the decision ---- */
+
+static bool can_catch_up(void)
+{
+	Serving serving = serving_check();
+
+	return !serving.refuses || serving.reason == SERVING_BEHIND;
+}
+
 bool schema_use_must_wait(SchemaUse use)
 {
-	Serving serving;
-
 	if (use != SCHEMA_USE_CATALOGS)
 		return use == SCHEMA_USE_CODE;
-	serving = serving_check();
-	return !serving.refuses || serving.reason == SERVING_BEHIND;
+	/* After a pause, the node needs a moment to find out that it still has a majority. */
+	for (int waited_ms = 0; !can_catch_up(); waited_ms += POLL_MS)
+	{
+		if (waited_ms >= RECOVERY_WAIT_MS || !schema_version_has_paused_within(RECOVERY_WAIT_MS))
+			return false;
+		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
+	}
+	return true;
 }

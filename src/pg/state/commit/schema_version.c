@@ -33,6 +33,7 @@ typedef struct SharedVersion
 
 	/* These are TimestampTz, for comparison with the start of a statement. */
 	pg_atomic_uint64 watched_at;
+	pg_atomic_uint64 resumed_at; /* the end of the last period in which nobody has watched */
 	pg_atomic_uint64 lag_start;
 	pg_atomic_uint64 lag_end; /* DT_NOEND while it lasts */
 	pg_atomic_uint64 replayed_at[DATABASE_SLOTS][SCHEMA_REACHES];
@@ -57,6 +58,7 @@ void schema_version_shmem_init(void *at, bool found)
 		return;
 	pg_atomic_init_u64(&shared->changed, 0);
 	pg_atomic_init_u64(&shared->announced, 0);
+	pg_atomic_init_u64(&shared->resumed_at, 0);
 	pg_atomic_init_u32(&shared->covers_startup, 0);
 	pg_atomic_init_u64(&shared->overdue, 0);
 	pg_atomic_init_u64(&shared->watched_at, 0);
@@ -150,6 +152,8 @@ void schema_version_set_lag(bool lags)
 	TimestampTz now = GetCurrentTimestamp();
 	bool has_lagged = pg_atomic_read_u64(&shared->lag_end) == DT_NOEND;
 
+	if (schema_version_is_unwatched())
+		pg_atomic_write_u64(&shared->resumed_at, now);
 	if (lags && !has_lagged)
 		pg_atomic_write_u64(&shared->lag_start, pg_atomic_read_u64(&shared->watched_at));
 	if (lags != has_lagged)
@@ -167,6 +171,15 @@ static bool is_unwatched_at(TimestampTz time)
 bool schema_version_is_unwatched(void)
 {
 	return is_unwatched_at(GetCurrentTimestamp());
+}
+
+bool schema_version_has_paused_within(int ms)
+{
+	if (schema_version_is_unwatched())
+		return true;
+	pg_read_barrier();
+	return !TimestampDifferenceExceeds((TimestampTz) pg_atomic_read_u64(&shared->resumed_at),
+									   GetCurrentTimestamp(), ms);
 }
 
 bool schema_version_lagged_at(TimestampTz time)

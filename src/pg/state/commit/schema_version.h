@@ -46,6 +46,8 @@ extern uint64 schema_version_is_behind(const SchemaVersion *coordinator);
 extern void schema_version_set_lag(bool lags);
 /* Whether the last such call was at least SCHEMA_LAG_MS ago. */
 extern bool schema_version_is_unwatched(void);
+/* Whether that is so, or was so during the last `ms`. */
+extern bool schema_version_has_paused_within(int ms);
 /* Whether the node may have lacked an acknowledged schema change at this recent time. */
 extern bool schema_version_lagged_at(TimestampTz time);
 /* For the raft worker: the COMMIT of the schema change at this index may not wait for this node. */
