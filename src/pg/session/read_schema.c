@@ -260,7 +260,8 @@ bool read_schema_is_used_by(const QueryDesc *query)
 {
 	SchemaUse use;
 
-	if (!may_wait_without_table())
+	/* A period of lag can be noticed during the wait for the table, after check_plan() has decided. */
+	if (!may_wait_without_table() || uses_replicated_table(query->plannedstmt))
 		return false;
 	use = schema_use_of_plan(query->plannedstmt);
 	return schema_use_must_wait(Max(function_use, use));

@@ -19,6 +19,7 @@
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parse_coerce.h"
+#include "utils/timestamp.h"
 
 #define RECOVERY_WAIT_MS 1000
 #define POLL_MS 10
@@ -187,16 +188,29 @@ static bool can_catch_up(void)
 	return !serving.refuses || serving.reason == SERVING_BEHIND;
 }
 
+/* Whether a wait would only be one for the applier. */
+static bool knows_what_it_lacks(void)
+{
+	TimestampTz now = GetCurrentTimestamp();
+
+	return !schema_version_lagged_at(now) || schema_version_missed_at(now);
+}
+
+/* A node needs a moment to notice that it has lost its majority, or after a pause that it has not. */
 bool schema_use_must_wait(SchemaUse use)
 {
 	if (use != SCHEMA_USE_CATALOGS)
 		return use == SCHEMA_USE_CODE;
-	/* After a pause, the node needs a moment to find out that it still has a majority. */
-	for (int waited_ms = 0; !can_catch_up(); waited_ms += POLL_MS)
+	for (uint64 waited_ms = 0;; waited_ms += POLL_MS)
 	{
-		if (waited_ms >= RECOVERY_WAIT_MS || !schema_version_has_paused_within(RECOVERY_WAIT_MS))
+		if (can_catch_up())
+		{
+			if (knows_what_it_lacks() || waited_ms >= 2 * serving_patience_ms())
+				return true;
+		}
+		else if (waited_ms >= RECOVERY_WAIT_MS ||
+				 !schema_version_has_paused_within(RECOVERY_WAIT_MS))
 			return false;
 		latch_sleep(POLL_MS, PG_WAIT_EXTENSION);
 	}
-	return true;
 }
