@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """Functions that run outside the executor see earlier commits, and cause no needless 40001."""
 import concurrent.futures
+import os
+import socket
 import struct
 
 from harness import equal, fails, fixture, main, poll, setup, test
@@ -19,7 +21,12 @@ def objects(c):
          "CREATE FUNCTION content(oid) RETURNS text LANGUAGE plpgsql"
          " AS $$BEGIN RETURN encode(lo_get($1), 'escape'); END$$",
          "CREATE FUNCTION first() RETURNS int STABLE LANGUAGE plpgsql AS"
-         " 'DECLARE r record; BEGIN FOR r IN TABLE t LOOP RETURN r.v; END LOOP; END'")
+         " 'DECLARE r record; BEGIN FOR r IN TABLE t LOOP RETURN r.v; END LOOP; END'",
+         "CREATE FUNCTION labeled() RETURNS int IMMUTABLE LANGUAGE plpgsql AS"
+         " 'DECLARE r record; BEGIN FOR r IN SELECT first() LOOP END LOOP; RETURN 1; END'",
+         # Like the functions of PostGIS, this one is IMMUTABLE and compiled, and runs a query.
+         "CREATE FUNCTION compiled(text, bool, bool, text) RETURNS xml IMMUTABLE STRICT"
+         " LANGUAGE internal AS 'query_to_xml'")
 
 
 def call(session, function, *arguments):
@@ -152,10 +159,36 @@ def an_unrelated_commit_does_not_fail_the_first_read(c):
 
     unrelated = "INSERT INTO other DEFAULT VALUES"
     equal(while_behind(c, unrelated, lambda s: s.value("TABLE t"), "SERIALIZABLE; LOCK t"), "1")
-    for first in ("SELECT txid_current()", "SELECT lo_create(0)", None,
+    for first in ("SELECT txid_current()", "SELECT lo_create(0)", None, "SELECT 1; LOCK t",
+                  "SELECT pg_logical_emit_message(true, 'outbox', 'sent')", "SELECT labeled()",
+                  "SELECT schema_to_xmlschema('public', true, true, '')",
+                  "SELECT compiled(q, true, true, '') FROM unnest('{TABLE t}'::text[]) q",
                   "SELECT FROM t WHERE v = first()"):
         equal(while_behind(c, unrelated,
                            lambda s, first=first: read_after(s, first), "SERIALIZABLE"), "1")
+
+
+def open_portal(session, sql):
+    """Fetch one row from a named portal, as JDBC does with a fetch size. libpq cannot do that."""
+    messages = ((b"P", b"\0" + sql.encode() + bytes(3)), (b"B", b"kept" + bytes(8)),
+                (b"E", b"kept\0" + struct.pack("!i", 1)), (b"S", b""))
+    with socket.socket(fileno=os.dup(session.fileno())) as server:
+        server.settimeout(SECONDS)
+        server.sendall(b"".join(kind + struct.pack("!i", len(body) + 4) + body
+                                for kind, body in messages))
+        received = b""
+        while not received[:-1].endswith(b"Z\0\0\0\5"):
+            received += server.recv(4096)
+    equal(received[-11:], b"s\0\0\0\4Z\0\0\0\5T", "a suspended portal in a transaction")
+
+
+@test
+def an_open_portal_does_not_fail_the_first_read(c):
+    def read_after_portal(session):
+        open_portal(session, "SELECT generate_series(1, 10)")
+        return session.value("TABLE t")
+    equal(while_behind(c, "INSERT INTO other DEFAULT VALUES", read_after_portal,
+                       "REPEATABLE READ"), "1")
 
 
 @test

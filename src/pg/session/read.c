@@ -267,21 +267,24 @@ is_last_statement(void)
 	return p == NULL || (list_length(p->stmts) <= 1 && portal_is_last(p));
 }
 
-/* Those that are written in SQL, such as obj_description(), and those that print a rule. */
+/* It runs a query of the catalogs, like obj_description(), or assigns a transaction ID. Some of these OIDs have no constant name. */
 static bool
-built_in_runs_query(Oid function)
+built_in_needs_final_snapshot(Oid function)
 {
 	HeapTuple	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	Form_pg_proc form;
-	bool		runs;
+	const char *name;
+	bool		needs;
 
 	if (!HeapTupleIsValid(tuple))
 		return false;
 	form = (Form_pg_proc) GETSTRUCT(tuple);
-	runs = (form->prolang == SQLlanguageId && form->provolatile != PROVOLATILE_IMMUTABLE) ||
-		namestrcmp(&form->proname, "pg_get_viewdef") == 0 || namestrcmp(&form->proname, "pg_get_ruledef") == 0;
+	name = NameStr(form->proname);
+	needs = (form->prolang == SQLlanguageId && form->provolatile != PROVOLATILE_IMMUTABLE) ||
+		strcmp(name, "pg_get_viewdef") == 0 || strcmp(name, "pg_get_ruledef") == 0 || strstr(name, "_to_xmlschema") != NULL ||
+		(IsolationIsSerializable() && strcmp(name, "pg_logical_emit_message") == 0);
 	ReleaseSysCache(tuple);
-	return runs;
+	return needs;
 }
 
 /*
@@ -338,8 +341,7 @@ function_reads(Oid function)
 			case F_PG_REPLICATION_ORIGIN_PROGRESS:
 				return IsolationUsesXactSnapshot() && serving_check().ready;
 			default:
-				/* In a block, a query of the catalogs makes the snapshot final too. */
-				return read_is_unsettled() && IsTransactionBlock() && built_in_runs_query(function);
+				return read_is_unsettled() && IsTransactionBlock() && built_in_needs_final_snapshot(function);
 		}
 	tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
 	if (!HeapTupleIsValid(tuple))
@@ -347,9 +349,10 @@ function_reads(Oid function)
 	form = (Form_pg_proc) GETSTRUCT(tuple);
 	if (form->pronamespace == nodedb_schema_oid())
 		reads = (IsolationUsesXactSnapshot() && strcmp(NameStr(form->proname), "submit") == 0) || strcmp(NameStr(form->proname), "lo_open") == 0;
+	else if (form->provolatile == PROVOLATILE_IMMUTABLE && (form->prolang == ClanguageId || form->prolang == INTERNALlanguageId))
+		reads = read_is_unsettled();	/* few do, such as those of PostGIS, but such a query could not exchange the snapshot */
 	else
-		reads = (IsolationUsesXactSnapshot() || starts_parallel_plan || form->provolatile != PROVOLATILE_VOLATILE) &&
-			!(form->provolatile == PROVOLATILE_IMMUTABLE && (form->prolang == ClanguageId || form->prolang == INTERNALlanguageId));
+		reads = IsolationUsesXactSnapshot() || starts_parallel_plan || form->provolatile != PROVOLATILE_VOLATILE;
 	ReleaseSysCache(tuple);
 	return reads;
 }
@@ -660,6 +663,13 @@ read_serial_base(NdGroupId group, uint64 *index)
 	return true;
 }
 
+/* Such a portal of the protocol can stay open, and no later query could then exchange the snapshot. */
+static bool
+is_in_named_portal(void)
+{
+	return ActivePortal != NULL && ActivePortal->name[0] != '\0' && ActivePortal->status == PORTAL_DEFINED && utility_depth == 0;
+}
+
 static void
 before_query_of_transaction(QueryDesc *query, bool must_read)
 {
@@ -670,7 +680,7 @@ before_query_of_transaction(QueryDesc *query, bool must_read)
 		return;
 	reads = tables_read(query->plannedstmt, NULL, &groups);
 	if (!must_read && !read_settles_early() && reads != READS_DISTRIBUTED &&
-		(IsTransactionBlock() ? reads == READS_NOTHING : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
+		(IsTransactionBlock() ? reads == READS_NOTHING && !is_in_named_portal() : !changes_may_read(query->plannedstmt) && (!IsolationIsSerializable() || is_last_statement())))
 		return;
 	if (read_schema_before_query(query, true))
 		settle_transaction(query);
@@ -1038,6 +1048,13 @@ may_read_later(Node *statement)
 	return IsTransactionBlock() || read_settles_early() || (IsolationIsSerializable() && GetCommandLogLevel(statement) <= LOGSTMT_MOD);
 }
 
+/* ACCESS EXCLUSIVE assigns a transaction ID, which ties a SERIALIZABLE transaction to the snapshot that it has. */
+static bool
+locks_after_snapshot(Node *statement)
+{
+	return IsA(statement, LockStmt) && ((LockStmt *) statement)->mode == AccessExclusiveLock && IsolationIsSerializable() && FirstSnapshotSet;
+}
+
 static bool
 imports_snapshot(Node *statement)
 {
@@ -1082,7 +1099,7 @@ read_before_utility(PlannedStmt *plan, ProcessUtilityContext context)
 		read_mark_waited(&groups);
 	}
 	else if ((context == PROCESS_UTILITY_TOPLEVEL || read_settles_early()) && settled_lxid != pg_lxid(MyProc) &&
-			 (runs_queries(statement) || (may_read_later(statement) && PlannedStmtRequiresSnapshot(plan))))
+			 (runs_queries(statement) || locks_after_snapshot(statement) || (may_read_later(statement) && PlannedStmtRequiresSnapshot(plan))))
 		settle_transaction(NULL);
 }
 

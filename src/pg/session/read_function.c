@@ -17,6 +17,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "tcop/pquery.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -87,25 +88,29 @@ void read_function_push_snapshot(void)
 	GetActiveSnapshot()->curcid = command;
 }
 
-static bool may_run_in_planner(Oid function, void *context)
+/* Some IMMUTABLE functions read too, such as those of PostGIS. */
+static bool may_run_in_planner(Oid function, void *call)
 {
-	return function_is_user_code(function) && func_volatile(function) == PROVOLATILE_STABLE &&
-		   get_func_namespace(function) != nodedb_schema_oid() && function >= FirstNormalObjectId;
+	if (function < FirstNormalObjectId || get_func_namespace(function) == nodedb_schema_oid())
+		return false;
+	if (func_volatile(function) == PROVOLATILE_IMMUTABLE)
+		return !contain_var_clause(call);
+	return function_is_user_code(function) && func_volatile(function) == PROVOLATILE_STABLE;
 }
 
-static bool calls_stable_function(Node *node, void *context)
+static bool calls_function_early(Node *node, void *context)
 {
 	if (node == NULL)
 		return false;
 	if (IsA(node, Query))
-		return query_tree_walker((Query *) node, calls_stable_function, context, 0);
-	return check_functions_in_node(node, may_run_in_planner, context) ||
-		   expression_tree_walker(node, calls_stable_function, context);
+		return query_tree_walker((Query *) node, calls_function_early, context, 0);
+	return check_functions_in_node(node, may_run_in_planner, node) ||
+		   expression_tree_walker(node, calls_function_early, context);
 }
 
 /* Within such a function, a cursor or an outer query could prevent a new snapshot. */
 void read_function_before_planning(Query *query)
 {
-	if (can_settle() && calls_stable_function((Node *) query, NULL))
+	if (can_settle() && calls_function_early((Node *) query, NULL))
 		read_function_begin();
 }

@@ -14,7 +14,7 @@ extern void read_function_begin(void);
 extern void read_function_await_latest(void);
 /* For one that reads group 1 under the active snapshot instead. The caller pops this snapshot. */
 extern void read_function_push_snapshot(void);
-/* Call this before a query is planned, because the planner calls STABLE functions. */
+/* Call this before a query is planned, because the planner calls some functions. */
 extern void read_function_before_planning(Query *query);
 
 /* ---- read.c ---- */
