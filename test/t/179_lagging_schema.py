@@ -232,6 +232,8 @@ def catalog_queries_and_functions_wait_but_monitoring_does_not(c):
                               "TABLE pg_replication_slots", "SELECT datname FROM pg_stat_database",
                               "SELECT FROM pg_locks JOIN pg_class ON oid = relation"):
                 monitor.execute(statement)
+            # Autovacuum does this too, which invalidates the catalogs that the queries use.
+            monitor.execute("SET nodedb.replicate_ddl = off; ANALYZE pg_attribute, pg_class")
         for session, (_, statement, expected) in zip(sessions, CATALOG_CASES):
             expect(session, statement, expected)
 

@@ -59,9 +59,11 @@ static bool is_outdated = false;
 static bool has_failed_function = false;
 static SchemaUse function_use = SCHEMA_USE_NONE; /* of the plan that is starting */
 
+/* Only maintenance invalidates a catalog, and that changes no query's meaning. */
 static void relation_changed(Datum arg, Oid relid)
 {
-	is_outdated |= !OidIsValid(relid) || list_member_oid(watched_relations, relid);
+	is_outdated |= !OidIsValid(relid) ||
+				   (relid >= FirstUnpinnedObjectId && list_member_oid(watched_relations, relid));
 }
 
 static bool must_wait(void)
