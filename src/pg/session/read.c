@@ -55,7 +55,6 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
-#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_replication_origin.h"
 #include "commands/trigger.h"
@@ -350,7 +349,7 @@ function_reads(Oid function)
 	if (form->pronamespace == nodedb_schema_oid())
 		reads = (IsolationUsesXactSnapshot() && strcmp(NameStr(form->proname), "submit") == 0) || strcmp(NameStr(form->proname), "lo_open") == 0;
 	else if (form->provolatile == PROVOLATILE_IMMUTABLE && (form->prolang == ClanguageId || form->prolang == INTERNALlanguageId))
-		reads = read_is_unsettled();	/* few do, such as those of PostGIS, but such a query could not exchange the snapshot */
+		reads = read_is_unsettled();	/* some run queries, as in PostGIS, and the snapshot cannot be replaced then */
 	else
 		reads = IsolationUsesXactSnapshot() || starts_parallel_plan || form->provolatile != PROVOLATILE_VOLATILE;
 	ReleaseSysCache(tuple);
@@ -663,7 +662,7 @@ read_serial_base(NdGroupId group, uint64 *index)
 	return true;
 }
 
-/* Such a portal of the protocol can stay open, and no later query could then exchange the snapshot. */
+/* A named portal of the extended protocol can stay open, which prevents later queries from replacing the snapshot. */
 static bool
 is_in_named_portal(void)
 {

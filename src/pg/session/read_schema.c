@@ -284,7 +284,7 @@ void read_schema_before_command(const Node *command)
 	if (!may_wait_without_table() || !schema_use_must_wait(use_of_command(command)))
 		return;
 	(void) await_changes(false);
-	/* The others are not analyzed yet. */
+	/* CALL was analyzed before the wait. DO and the arguments of EXECUTE are analyzed later. */
 	if (IsA(command, CallStmt) && was_replayed(SCHEMA_REACHES_RELATIONS))
 		raise_outdated();
 }

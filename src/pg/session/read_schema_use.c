@@ -164,7 +164,7 @@ NamedObjects schema_use_before_planning(Query *query)
 	NamedObjects objects = {0};
 	ListCell *cell;
 
-	/* Its relations decide about such a query. */
+	/* A query with a relation is classified by its relations, so it needs no further search. */
 	foreach (cell, query->rtable)
 		if (lfirst_node(RangeTblEntry, cell)->rtekind == RTE_RELATION)
 			return objects;
@@ -188,15 +188,18 @@ static bool can_catch_up(void)
 	return !serving.refuses || serving.reason == SERVING_BEHIND;
 }
 
-/* Whether a wait would only be one for the applier. */
-static bool knows_what_it_lacks(void)
+/* Whether the lag is over, or the node knows of a schema change that it has not applied. */
+static bool lag_is_known(void)
 {
 	TimestampTz now = GetCurrentTimestamp();
 
 	return !schema_version_lagged_at(now) || schema_version_missed_at(now);
 }
 
-/* A node needs a moment to notice that it has lost its majority, or after a pause that it has not. */
+/*
+ * The node's status can be outdated: it is still ready just after it has lost its majority, and not
+ * ready yet just after a pause. A catalog query polls until the status is reliable.
+ */
 bool schema_use_must_wait(SchemaUse use)
 {
 	if (use != SCHEMA_USE_CATALOGS)
@@ -205,7 +208,7 @@ bool schema_use_must_wait(SchemaUse use)
 	{
 		if (can_catch_up())
 		{
-			if (knows_what_it_lacks() || waited_ms >= 2 * serving_patience_ms())
+			if (lag_is_known() || waited_ms >= 2 * serving_patience_ms())
 				return true;
 		}
 		else if (waited_ms >= RECOVERY_WAIT_MS ||

@@ -33,7 +33,7 @@ typedef struct SharedVersion
 
 	/* These are TimestampTz, for comparison with the start of a statement. */
 	pg_atomic_uint64 watched_at;
-	pg_atomic_uint64 resumed_at; /* the end of the last period in which nobody has watched */
+	pg_atomic_uint64 resumed_at; /* when the raft worker last continued after a pause */
 	pg_atomic_uint64 lag_start;
 	pg_atomic_uint64 lag_end; /* DT_NOEND while it lasts */
 	pg_atomic_uint64 replayed_at[DATABASE_SLOTS][SCHEMA_REACHES];

@@ -46,7 +46,7 @@ extern uint64 schema_version_is_behind(const SchemaVersion *coordinator);
 extern void schema_version_set_lag(bool lags);
 /* Whether the last such call was at least SCHEMA_LAG_MS ago. */
 extern bool schema_version_is_unwatched(void);
-/* Whether that is so, or was so during the last `ms`. */
+/* Whether the raft worker is in such a pause, or was in one during the last `ms`. */
 extern bool schema_version_has_paused_within(int ms);
 /* Whether the node may have lacked an acknowledged schema change at this recent time. */
 extern bool schema_version_lagged_at(TimestampTz time);
