@@ -337,9 +337,8 @@ def a_concurrent_build_survives_a_move_to_its_node(c):
     with Session(c, 1, "SET nodedb.stop_at = 'index-built'") as builder:
         stopped(c, 1, "index-built", builder.start("CREATE INDEX CONCURRENTLY ON moved (id)").pid)
         replicas.move(c, 2, 2, 1)
-        while builder.connection.waiting():
-            poll("a build or the end", lambda: release(c, 1, "index-built")
-                 or not builder.connection.waiting())
+        while builder.busy():
+            poll("a build or the end", lambda: release(c, 1, "index-built") or not builder.busy())
         equal(builder.end(), "ok")
     same_schema(c)
     equal(c.value(2, "SELECT indisvalid FROM pg_index WHERE indrelid = 'moved'::regclass"), "t")
