@@ -81,15 +81,16 @@ def a_concurrent_build_and_reindex_do_not_deadlock(c):
 def a_concurrent_build_gives_way_to_a_reindex_that_waits_for_it(c):
     create(c, "sampled")
     make(c, "CREATE TABLE single (id int PRIMARY KEY, n int)")
-    for table in "sampled", "single":
+    # With the shorter timeouts, REINDEX looks for a deadlock just after the build has resumed.
+    for table, timeout in itertools.product(("sampled", "single"), (520, 610, 1000)):
         with Session(c, 1, "SET nodedb.stop_at = 'index-adopting'") as build, \
-                Session(c, 1) as reindex:
+                Session(c, 1, "SET deadlock_timeout = %d" % timeout) as reindex:
             build.start("CREATE INDEX CONCURRENTLY ON %s (n)" % table)
             stopped(c, 1, "index-adopting", build.pid)
             await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY %s_pkey" % table))
             poll("the build", lambda: not release(c, 1, "index-adopting") and not build.busy(),
                  SECONDS)
-            equal((reindex.end(), build.end()), ("ok", "ok"), table)
+            equal((reindex.end(), build.end()), ("ok", "ok"), "%s, %d ms" % (table, timeout))
 
 
 @test

@@ -152,7 +152,11 @@ static void lock_locally(const TableRequest *request, LOCKMODE mode)
 	if (timeout_ms > 0)
 		LockTimeout = (int) Max(1, timeout_ms - lock_waiting_elapsed_ms());
 	if (request->wait == TABLE_LOCK_POLITE)
+	{
+		/* The cluster's deadlock detector can miss a short attempt that PostgreSQL's sees. */
+		lock_waiting_yield_if_awaited();
 		LockTimeout = timeout_ms > 0 ? Min(LockTimeout, request->attempt_ms) : request->attempt_ms;
+	}
 	PG_TRY();
 	{
 		InvalidateCatalogSnapshot();

@@ -122,6 +122,22 @@ void lock_waiting_set_yielding(bool yields)
 	publish_wait();
 }
 
+void lock_waiting_yield_if_awaited(void)
+{
+	VirtualTransactionId own;
+	LOCKTAG tag;
+
+	if (!always_yields)
+		return;
+	GET_VXID_FROM_PGPROC(own, *MyProc);
+	SET_LOCKTAG_VIRTUALTRANSACTION(tag, own);
+	/* The count includes the holder. */
+	if (LockWaiterCount(&tag) > 1)
+		ereport(ERROR, (errcode(ERRCODE_T_R_DEADLOCK_DETECTED), errmsg("deadlock detected"),
+						errdetail("Another process was waiting for the end of this transaction."),
+						errhint(DEADLOCK_HINT)));
+}
+
 void lock_waiting_note_row(const LockSpec *spec)
 {
 	LockSlot *slot = lock_events_slot();
