@@ -183,7 +183,13 @@ def a_lone_report_does_not_blame_its_healthy_node(c):
             node, "SELECT pid FROM pg_stat_activity WHERE backend_type = $1"
                   " AND datname = current_database()", "nodedb " + worker)))
 
+    def await_repairs():
+        poll("the repairs", lambda: c.value(3, """
+            SELECT count(*) FROM nodedb.differing_tables
+            WHERE node_id = 3 AND repaired_at > $1""", began) == "3", 120)
+
     def repair_during_the_roll_call():
+        nonlocal is_arranged
         try:
             comparer = pid_of(3, "comparer")
             poll("the roll call", lambda: c.value(
@@ -192,17 +198,31 @@ def a_lone_report_does_not_blame_its_healthy_node(c):
         finally:
             os.kill(reader, signal.SIGCONT)
         try:
-            poll("the repairs", lambda: c.value(3, """
-                SELECT count(*) FROM nodedb.differing_tables
-                WHERE node_id = 3 AND repaired_at > $1""", began) == "3", 120)
+            c.wait_caught_up()
+            poll("the reports of node 1", lambda: c.value(
+                1, "SELECT state FROM pg_stat_activity WHERE pid = $1", reporter) == "idle", 120)
+            is_arranged = c.value(1, """
+                SELECT count(DISTINCT table_name) FROM nodedb.differences
+                WHERE round = (SELECT round FROM nodedb.comparison)
+                    AND table_name <> 'pg_largeobject'""") == "3"
+            if is_arranged:
+                await_repairs()
         finally:
             os.kill(comparer, signal.SIGCONT)
     c.execute(1, "SELECT nodedb.transfer_leadership(1, 3)")
-    change_rows(c, 3)
-    began, reader = c.value(3, "SELECT now()"), pid_of(2, "reader")
-    stop_when_idle(reader)
-    a_round(c, repair_during_the_roll_call)
-    equal({node for node, _ in differences(c)}, {"node3"})
+    is_arranged = False
+    # Node 1 or 3 may miss a range as well, which is another case. The test then begins again.
+    for _ in range(8):
+        change_rows(c, 3)
+        began = c.value(3, "SELECT now()")
+        reporter, reader = pid_of(1, "reader"), pid_of(2, "reader")
+        stop_when_idle(reader)
+        a_round(c, repair_during_the_roll_call)
+        equal({node for node, _ in differences(c)}, {"node3"})
+        await_repairs()
+        if is_arranged:
+            break
+    equal(is_arranged, True, "node 1 has reported all three tables in one pass")
     c.leave_broken("only a rebuild repairs the large objects of node 3")
 
 
