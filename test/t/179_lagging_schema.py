@@ -114,6 +114,15 @@ SINGLE_CASES += [
      "SELECT current_schema()", "preferred"),
     (INLINED % "1", INLINED % "2", "SELECT", "SELECT f()", "2"),
     (ROUTINE % "RETURN 1;", ROUTINE % "RETURN 2;", "SELECT", "SELECT f()", "2"),
+    (TABLE, "DROP TABLE t", "SELECT", "SELECT cardinality('{t,NULL}'::regclass[])", "57P03"),
+    ("CREATE DOMAIN d int CONSTRAINT small CHECK (VALUE < 5)",
+     "ALTER DOMAIN d DROP CONSTRAINT small", "SELECT", "SELECT 7::d", "7"),
+    (TABLE, "CREATE DOMAIN d int", "SELECT", "SELECT 'd'::text::regtype", "d"),
+    ('CREATE COLLATION c FROM "C"', "DROP COLLATION c", "SELECT", "SELECT 'a' COLLATE c < 'B'",
+     "57P03"),
+    (TABLE + "CREATE ROLE curious; GRANT SELECT ON pg_statistic TO curious",
+     "REVOKE ALL ON pg_statistic FROM curious", "SET ROLE curious",
+     "COPY pg_statistic TO STDOUT", "42501"),
     (TABLE, "CREATE ROLE latecomer IN ROLE pg_monitor", "SELECT",
      "SELECT count(*) FROM pg_roles WHERE rolname = 'latecomer'", "1")]
 SHIFT = "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'"

@@ -38,6 +38,7 @@
 #include "wait.h"
 
 #include "access/xact.h"
+#include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "miscadmin.h"
 #include "nodes/memnodes.h"
@@ -410,7 +411,12 @@ void read_schema_before_planning(void)
 
 void read_schema_before_copy(const CopyStmt *copy)
 {
-	if (must_wait() && copy->relation != NULL &&
-		is_replicated(RangeVarGetRelid(copy->relation, NoLock, true)))
+	Oid relid;
+
+	if (likely(!must_wait()) || copy->relation == NULL)
+		return;
+	relid = RangeVarGetRelid(copy->relation, NoLock, true);
+	if (is_replicated(relid) || (IsCatalogRelationOid(relid) && may_wait_without_table() &&
+								 schema_use_must_wait(SCHEMA_USE_CATALOGS)))
 		(void) await_changes(false);
 }

@@ -19,6 +19,8 @@
 #include "catalog/pg_type.h"
 #include "nodes/nodeFuncs.h"
 #include "parser/parse_coerce.h"
+#include "utils/array.h"
+#include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 
 #define RECOVERY_WAIT_MS 1000
@@ -130,19 +132,39 @@ static bool add_function(Oid function, void *objects)
 /* Such as regtype or regconfig. */
 static bool is_oid_alias(Oid type)
 {
-	return type != INT4OID && type != OIDOID && IsBinaryCoercible(type, OIDOID);
+	return type != INT4OID && type != OIDOID && get_typlen(type) == sizeof(Oid) &&
+		   IsBinaryCoercible(type, OIDOID);
+}
+
+static void add_type(NamedObjects *objects, Oid type)
+{
+	Oid element = get_element_type(type);
+
+	if (type >= FirstNormalObjectId || is_oid_alias(OidIsValid(element) ? element : type))
+		add_item(objects, TYPEOID, type);
+}
+
+static void add_relations(NamedObjects *objects, ArrayType *array)
+{
+	ArrayIterator iterator = array_create_iterator(array, 0, NULL);
+	Datum relid;
+	bool is_null;
+
+	while (array_iterate(iterator, &relid, &is_null))
+		if (!is_null)
+			objects->relations = lappend_oid(objects->relations, DatumGetObjectId(relid));
+	array_free_iterator(iterator);
 }
 
 static void add_constant(NamedObjects *objects, const Const *constant)
 {
-	Oid type = constant->consttype;
-
-	if (type == REGCLASSOID && !constant->constisnull)
+	if (constant->consttype == REGCLASSOID && !constant->constisnull)
 		objects->relations =
 			lappend_oid(objects->relations, DatumGetObjectId(constant->constvalue));
-	else if (type >= FirstNormalObjectId ||
-			 (constant->constlen == sizeof(Oid) && is_oid_alias(type)))
-		add_item(objects, TYPEOID, type);
+	else if (constant->consttype == REGCLASSARRAYOID && !constant->constisnull)
+		add_relations(objects, DatumGetArrayTypeP(constant->constvalue));
+	else
+		add_type(objects, constant->consttype);
 }
 
 static bool add_objects(Node *node, void *objects)
@@ -153,8 +175,10 @@ static bool add_objects(Node *node, void *objects)
 		return query_tree_walker((Query *) node, add_objects, objects, 0);
 	if (IsA(node, Const))
 		add_constant(objects, (Const *) node);
-	else if (IsA(node, RowExpr) && ((RowExpr *) node)->row_typeid >= FirstNormalObjectId)
-		add_item(objects, TYPEOID, ((RowExpr *) node)->row_typeid);
+	else if (IsA(node, RowExpr) || IsA(node, CoerceToDomain) || IsA(node, CoerceViaIO))
+		add_type(objects, exprType(node));
+	else if (IsA(node, CollateExpr) && exprCollation(node) >= FirstNormalObjectId)
+		add_item(objects, COLLOID, exprCollation(node));
 	(void) check_functions_in_node(node, add_function, objects);
 	return expression_tree_walker(node, add_objects, objects);
 }
