@@ -5,7 +5,7 @@ import itertools
 from harness import equal, fails, long_test, main, poll, setup, test
 from lock_sessions import Load
 import replicas
-from scenario import SECONDS, Session, local, make, release, stop_applier, stopped
+from scenario import SECONDS, Session, local, make, release, same_schema, stop_applier, stopped
 
 setup(nodes=3, factor=2)
 
@@ -91,6 +91,36 @@ def a_concurrent_build_gives_way_to_a_reindex_that_waits_for_it(c):
             poll("the build", lambda: not release(c, 1, "index-adopting") and not build.busy(),
                  SECONDS)
             equal((reindex.end(), build.end()), ("ok", "ok"), "%s, %d ms" % (table, timeout))
+
+
+@test
+def reindex_does_not_wait_for_a_builder_that_waits_for_it(c):
+    make(c, "CREATE TABLE queued (id int PRIMARY KEY, n int)")
+    with Session(c, 1) as writer, Session(c, 1) as reindex, Session(c, 2) as build:
+        writer.execute("BEGIN; LOCK queued IN ROW EXCLUSIVE MODE")
+        await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY queued_pkey"))
+        build.start("CREATE INDEX CONCURRENTLY ON queued (n)")
+        poll("the builder's own deadlock check", lambda: local(c, 1, """
+            SELECT 1 FROM pg_locks WHERE relation = 'queued'::regclass
+                AND clock_timestamp() - waitstart > '1.2 s'"""), SECONDS)
+        writer.execute("COMMIT")
+        equal((reindex.end(), build.end()), ("ok", "ok"))
+
+
+@test
+def a_concurrent_build_passes_over_the_leftover_of_a_reindex(c):
+    create(c, "littered")
+    make(c, "CREATE INDEX littered_n ON littered (n)")
+    with Session(c, 1) as writer, Session(c, 1) as reindex:
+        writer.execute("BEGIN; LOCK littered IN ROW EXCLUSIVE MODE")
+        await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY littered_n"))
+        reindex.connection.cancel()
+        equal(reindex.end(), "57014")
+    invalid = "SELECT relname FROM pg_class WHERE relname ~ '^littered.*ccnew'"
+    (leftover,), = c.execute(1, "SET nodedb.show_shards = on; " + invalid)
+    c.execute(1, "CREATE INDEX CONCURRENTLY littered_again ON littered (n)")
+    c.execute(1, "DROP INDEX " + leftover)
+    same_schema(c)
 
 
 @test

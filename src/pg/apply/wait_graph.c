@@ -126,9 +126,12 @@ static long next_due_ms(const LockWait *wait, long age)
 /*
  * A yielding wait asks for a check early, so that it fails before PostgreSQL's detector picks another
  * victim. That detector cannot see LOCK_WAIT_OTHER, so such a wait leaves the check to the others.
+ * An index builder yields too, but may wait for hours, so only its first check is early.
  */
-static long first_due_ms(const LockWait *wait)
+static long first_due_ms(const LockWait *wait, const LockSpec *last_row)
 {
+	if (last_row->table != 0 && locks_is_table_mode(last_row->mode))
+		return TABLE_CHECK_FROM_MS;
 	if (wait->kind == LOCK_WAIT_TABLE ||
 		(wait->timeout_ms == LOCKS_YIELDING && wait->kind != LOCK_WAIT_OTHER))
 		return next_due_ms(wait, 0);
@@ -157,7 +160,7 @@ static long request_deadlock_checks(long longest_ms)
 		schedule = &schedules[Max(0, pg_backend(proc))];
 		age = age_ms(&wait, now);
 		if (schedule->wait_id != wait.id)
-			*schedule = (CheckSchedule){wait.id, first_due_ms(&wait)};
+			*schedule = (CheckSchedule){wait.id, first_due_ms(&wait, &last_row)};
 		if (age >= schedule->due_ms)
 		{
 			due = true;

@@ -48,6 +48,7 @@
 #include "global_index.h"
 #include "index_definition.h"
 #include "index_digest.h"
+#include "index_order.h"
 #include "index_references.h"
 #include "index_unshared.h"
 #include "row_access.h"
@@ -979,6 +980,23 @@ static void prepare_table_for_adoption(const Build *b)
 	PushActiveSnapshot(GetTransactionSnapshot());
 }
 
+/* PostgreSQL attaches the shards' indexes instead of building new ones. */
+static void create_parent_index(void *arg)
+{
+	Build *b = arg;
+	const char *columns = method_and_columns(((Build *) linitial(b->parts))->replayed);
+
+	if (OidIsValid(b->key.table))
+	{
+		b->key.columns = columns;
+		global_index_create_pending(&b->key, b->name);
+	}
+	else
+		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "",
+						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
+						 columns));
+}
+
 /* Now it is a part of the schema. */
 static void adopt(Build *b)
 {
@@ -997,16 +1015,10 @@ static void adopt(Build *b)
 	use_named_tablespace(b);
 	foreach (lc, b->parts)
 		adopt_part(lfirst(lc));
-	/* PostgreSQL attaches the shards' indexes instead of building new ones. */
-	if (OidIsValid(b->key.table))
-	{
-		b->key.columns = method_and_columns(((Build *) linitial(b->parts))->replayed);
-		global_index_create_pending(&b->key, b->name);
-	}
-	else if (b->sharded)
-		ddl_run(psprintf("CREATE %sINDEX %s ON %s%s", b->unique ? "UNIQUE " : "",
-						 quote_identifier(b->name), quote_qualified_identifier(b->schema, b->table),
-						 method_and_columns(((Build *) linitial(b->parts))->replayed)));
+	/* An equal index that only this node has must not be chosen. A replay does not see those. */
+	if (b->sharded)
+		index_order_postpone(sharded_shards(table_here(b)), index_is_unshared, create_parent_index,
+							 b);
 	AtEOXact_GUC(true, level);
 	refuse_if_renamed(b); /* the command may have waited for the rename */
 	commit();
@@ -1552,6 +1564,20 @@ static bool is_valid_here(const Build *b)
 	return valid;
 }
 
+/* Waits without a snapshot, which a REINDEX CONCURRENTLY that holds the table would wait for. */
+static void begin_with_table(const Build *b)
+{
+	Oid table;
+
+	StartTransactionCommand();
+	XactIsoLevel = XACT_READ_COMMITTED;
+	table = table_here(b);
+	InvalidateCatalogSnapshot();
+	if (OidIsValid(table))
+		LockRelationOid(table, ShareUpdateExclusiveLock);
+	PushActiveSnapshot(GetTransactionSnapshot());
+}
+
 /*
  * Only when it is not valid, unless it is unwanted. The table's lock keeps the applier from making it meanwhile. CONCURRENTLY: a process that waits for ACCESS EXCLUSIVE
  * stands in the way of the applier, and waits for writers who wait for the applier.
@@ -1559,14 +1585,8 @@ static bool is_valid_here(const Build *b)
 static void drop_here(const Build *b, bool unwanted)
 {
 	ObjectAddress index;
-	Oid schema;
-	Oid table;
 
-	begin();
-	schema = get_namespace_oid(b->schema, true);
-	table = OidIsValid(schema) ? get_relname_relid(b->table, schema) : InvalidOid;
-	if (OidIsValid(table))
-		LockRelationOid(table, ShareUpdateExclusiveLock);
+	begin_with_table(b);
 	ObjectAddressSet(index, RelationRelationId, index_here(b));
 	MemoryContextSwitchTo(b->context); /* the deletion commits and starts transactions */
 	/* A replicated command may have taken the name. Builders of 0.6 leave no mark. */
@@ -1724,7 +1744,10 @@ static void build_here(const Build *b)
 	SetConfigOption("default_toast_compression",
 					compressed_has_lz4 && pg_str_endswith(b->text, LZ4_COMMENT) ? "lz4" : "pglz",
 					PGC_SUSET, PGC_S_SESSION);
-	begin();
+	if (is_rebuild(b))
+		begin(); /* rebuild_index() has its own order of locks */
+	else
+		begin_with_table(b);
 	MemoryContextSwitchTo(b->context);
 	if (b->settings != NULL)
 		use_settings(b->settings);

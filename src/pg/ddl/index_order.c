@@ -6,6 +6,7 @@
  * That order decides which of two equal indexes a foreign key depends on, which one is attached to
  * a partitioned index, and how the copies in a new table are named. All those places read the list
  * in the relation cache, so a replica sorts that list again whenever the entry is invalidated.
+ * The origin can do the same, to keep a command from choosing an index that other nodes lack.
  *
  * Invariants:
  * 1. Only the order changes. Indexes that the origin has not listed come last.
@@ -35,7 +36,7 @@
 typedef struct IndexOrder
 {
 	Oid table;
-	List *indexes; /* OIDs of this node, in the origin's order */
+	List *indexes; /* OIDs of this node, in the wanted order */
 } IndexOrder;
 
 static List *orders; /* IndexOrder *, while a command runs */
@@ -174,7 +175,7 @@ void index_order_describe(DdlCommand *c)
 	}
 }
 
-/* ---- on a replica ---- */
+/* ---- changing the order ---- */
 
 static List *in_order(const List *indexes, const IndexOrder *order)
 {
@@ -255,10 +256,9 @@ static void invalidate_tables(const List *list)
 	CommandCounterIncrement();
 }
 
-void index_order_run(const List *results, void (*run)(void *arg), void *arg)
+static void run_in_orders(List *different, void (*run)(void *arg), void *arg)
 {
 	static bool registered;
-	List *different = read_different_orders(results);
 
 	if (different == NIL)
 	{
@@ -280,4 +280,31 @@ void index_order_run(const List *results, void (*run)(void *arg), void *arg)
 	}
 	PG_END_TRY();
 	invalidate_tables(different);
+}
+
+void index_order_run(const List *results, void (*run)(void *arg), void *arg)
+{
+	run_in_orders(read_different_orders(results), run, arg);
+}
+
+void index_order_postpone(const List *tables, bool (*is_postponed)(Oid index),
+						  void (*run)(void *arg), void *arg)
+{
+	List *different = NIL;
+	const ListCell *cell;
+	ListCell *index;
+
+	foreach (cell, tables)
+	{
+		IndexOrder *order = palloc0(sizeof(IndexOrder));
+		List *indexes = index_order_list(lfirst_oid(cell));
+
+		order->table = lfirst_oid(cell);
+		foreach (index, indexes)
+			if (!is_postponed(lfirst_oid(index)))
+				order->indexes = lappend_oid(order->indexes, lfirst_oid(index));
+		if (!equal(indexes, in_order(indexes, order)))
+			different = lappend(different, order);
+	}
+	run_in_orders(different, run, arg);
 }
