@@ -95,13 +95,13 @@ def a_concurrent_build_gives_way_to_a_reindex_that_waits_for_it(c):
 
 @test
 def reindex_does_not_wait_for_a_builder_that_waits_for_it(c):
-    make(c, "CREATE TABLE queued (id int PRIMARY KEY, n int)")
+    make(c, "CREATE TABLE contested (id int PRIMARY KEY, n int)")
     with Session(c, 1) as writer, Session(c, 1) as reindex, Session(c, 2) as build:
-        writer.execute("BEGIN; LOCK queued IN ROW EXCLUSIVE MODE")
-        await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY queued_pkey"))
-        build.start("CREATE INDEX CONCURRENTLY ON queued (n)")
+        writer.execute("BEGIN; LOCK contested IN ROW EXCLUSIVE MODE")
+        await_wait(c, reindex.start("REINDEX INDEX CONCURRENTLY contested_pkey"))
+        build.start("CREATE INDEX CONCURRENTLY ON contested (n)")
         poll("the builder's own deadlock check", lambda: local(c, 1, """
-            SELECT 1 FROM pg_locks WHERE relation = 'queued'::regclass
+            SELECT 1 FROM pg_locks WHERE relation = 'contested'::regclass
                 AND clock_timestamp() - waitstart > '1.2 s'"""), SECONDS)
         writer.execute("COMMIT")
         equal((reindex.end(), build.end()), ("ok", "ok"))
