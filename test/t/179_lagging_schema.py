@@ -120,9 +120,8 @@ SINGLE_CASES += [
     (TABLE, "CREATE DOMAIN d int", "SELECT", "SELECT 'd'::text::regtype", "d"),
     ('CREATE COLLATION c FROM "C"', "DROP COLLATION c", "SELECT", "SELECT 'a' COLLATE c < 'B'",
      "57P03"),
-    (TABLE + "CREATE ROLE curious; GRANT SELECT ON pg_statistic TO curious",
-     "REVOKE ALL ON pg_statistic FROM curious", "SET ROLE curious",
-     "COPY pg_statistic TO STDOUT", "42501"),
+    (TABLE, "ALTER TABLE t RENAME TO u", "SELECT", "COPY pg_class (relname) TO '/dev/null'",
+     "40001"),
     (TABLE, "CREATE ROLE latecomer IN ROLE pg_monitor", "SELECT",
      "SELECT count(*) FROM pg_roles WHERE rolname = 'latecomer'", "1")]
 SHIFT = "ALTER TYPE e RENAME VALUE 'a' TO 'x'; ALTER TYPE e RENAME VALUE 'b' TO 'a'"

@@ -416,7 +416,14 @@ void read_schema_before_copy(const CopyStmt *copy)
 	if (likely(!must_wait()) || copy->relation == NULL)
 		return;
 	relid = RangeVarGetRelid(copy->relation, NoLock, true);
-	if (is_replicated(relid) || (IsCatalogRelationOid(relid) && may_wait_without_table() &&
-								 schema_use_must_wait(SCHEMA_USE_CATALOGS)))
+	if (is_replicated(relid))
 		(void) await_changes(false);
+	else if (IsCatalogRelationOid(relid) && may_wait_without_table() &&
+			 schema_use_must_wait(SCHEMA_USE_CATALOGS))
+	{
+		(void) await_changes(false);
+		/* The command's snapshot is older than the wait. */
+		if (was_replayed(SCHEMA_REACHES_RELATIONS))
+			raise_outdated();
+	}
 }
