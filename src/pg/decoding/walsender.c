@@ -16,6 +16,8 @@
  * 1. If the requested position belongs to another node, or this node lacks its changes, the consumer
  *    gets an error and never a gap.
  * 2. With log positions, a plain LSN in a reply never moves the slot past an unsent transaction.
+ * 3. A consumer that can fail over is disconnected if this node has stopped getting commits.
+ *    Keepalives would otherwise make it wait for ever. ../session/start.c refuses its next login.
  */
 #include "decoding.h"
 
@@ -23,6 +25,7 @@
 #include "consumers.h"
 #include "hooks.h"
 #include "state/member/databases.h"
+#include "state/member/serving.h"
 #include "entries.h"
 #include "transaction_end.h"
 #include "util/position.h"
@@ -504,9 +507,43 @@ static void check_last_reply(int code, Datum arg)
 	}
 }
 
+/* ---- failover ---- */
+
+static bool can_fail_over(void)
+{
+	return streams && positions == POSITIONS_LOG && MyReplicationSlot != NULL &&
+		   nodedb_read_consistency >= READ_BOUNDED && !slots_mine_is_transient();
+}
+
+/* Invariant 3. An idle walsender gets here with each keepalive, and each reply of its consumer. */
+static void end_stream_if_stalled(void)
+{
+	static uint64 stalled_since_ms = 0;
+	Serving serving = serving_check();
+
+	if (!serving_misses_commits(serving.reason))
+	{
+		stalled_since_ms = 0;
+		return;
+	}
+	if (stalled_since_ms == 0)
+		stalled_since_ms = serving_clock_ms();
+	if (serving.reason != SERVING_REMOVED &&
+		serving_clock_ms() < stalled_since_ms + nodedb_commit_timeout)
+		return;
+	if (can_fail_over() && !theirs->is_send_pending())
+		ereport(FATAL, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("terminating the change stream because this node %s",
+							   serving_reason_predicate(serving.reason)),
+						errdetail("%s", serving.detail), errhint("Connect to another node.")));
+}
+
+/* ---- the hook ---- */
+
 static int flush_if_writable(void)
 {
 	translate_replies();
+	end_stream_if_stalled();
 	return theirs->flush_if_writable();
 }
 
@@ -515,8 +552,6 @@ static bool is_send_pending(void)
 	translate_replies();
 	return theirs->is_send_pending();
 }
-
-/* ---- the hook ---- */
 
 /* The database is not known at authentication, but it is when the startup transaction commits. */
 void walsender_at_xact(XactEvent event)

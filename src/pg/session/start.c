@@ -266,6 +266,9 @@ check_with_settings(void)
 		refuse_as_starting();
 	if (!login.privileged)
 		refuse_as_not_serving(&login.serving);
+	/* Such a consumer can use another node, but libpq tries the next host only after a failed login. */
+	if (am_db_walsender && nodedb_stream_positions == POSITIONS_LOG && serving_misses_commits(login.serving.reason))
+		refuse_as_not_serving(&login.serving);
 }
 
 /* The role or the database may have been created while this node was down or lagging. */

@@ -155,6 +155,13 @@ static bool refuses_sessions(ServingReason reason)
 	return reason != SERVING_READY && reason != SERVING_NOT_A_MEMBER && reason != SERVING_DRAINED;
 }
 
+bool serving_misses_commits(ServingReason reason)
+{
+	return reason == SERVING_REMOVED || reason == SERVING_NO_MAJORITY ||
+		   reason == SERVING_NOT_APPLYING || reason == SERVING_QUARANTINED ||
+		   reason == SERVING_FAILED || reason == SERVING_UNRESPONSIVE;
+}
+
 bool serving_lacks_sequencer(void)
 {
 	return pg_atomic_read_u32(&nodedb_health->no_sequencer) != 0;

@@ -28,6 +28,9 @@ typedef struct Serving
 
 extern Serving serving_check(void);
 
+/* Whether the reason keeps new commits from this node's tables, although others may have them. */
+extern bool serving_misses_commits(ServingReason reason);
+
 /*
  * Whether a sequencer that is on only some nodes has had no leader for a while. The node stays ready,
  * because the same statements fail on all nodes.
