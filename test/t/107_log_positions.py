@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 
-from consumer import Stream, wait_until_idle
+from consumer import Stream, several_hosts, wait_until_idle
 from harness import LONG, PACE, Error, equal, fails, long_test, main, poll, setup, test
 from postgres import BIN
 from pq import Connection
@@ -62,13 +62,6 @@ def a_subscription_goes_from_node_to_node(c):
         poll("no slot on node %d" % i, lambda: c.value(
             i, "SELECT count(*) FROM pg_replication_slots") == "0")
     equal(c.value(1, "SELECT count(*) FROM nodedb.slots"), "0")
-
-
-def several_hosts(c, *nodes):
-    servers = [c.servers[i] for i in nodes]
-    return "host=%s port=%s dbname=%s user=postgres" % (
-        ",".join(s.host for s in servers), ",".join(str(s.port) for s in servers),
-        servers[0].database)
 
 
 def empty_load(c):

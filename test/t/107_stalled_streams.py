@@ -2,6 +2,7 @@
 """A subscriber leaves a node that is running but gets no more changes."""
 from contextlib import contextmanager
 
+from consumer import several_hosts
 from harness import Error, equal, long_test, main, poll, setup, test
 from pq import Connection
 from scenario import SECONDS, local
@@ -24,18 +25,16 @@ def accepts_consumer(c, node, options=""):
 
 @contextmanager
 def subscription(c, name):
-    """Subscribe to node 1, with node 2 as its standby. Yield a function that awaits the rows."""
+    """Subscribe with node 1 as the first host. Yield a function that awaits the rows."""
     def await_rows(expected):
         poll("the rows", lambda: subscriber.value(
             f"SELECT array_agg(id ORDER BY id) FROM {name}") == expected, SECONDS)
 
-    one, two = c.servers[1], c.servers[2]
-    hosts = f"host={one.host},{two.host} port={one.port},{two.port} dbname={one.database}"
     c.execute(1, f"CREATE TABLE {name} AS SELECT 1 AS id")
     c.execute(1, f"CREATE PUBLICATION {name} FOR TABLE {name}")
     with Connection(c.servers[3].dsn(untidy.DATABASE), 60) as subscriber:
         subscriber.execute(f"CREATE TABLE {name} (id int)")
-        subscriber.execute(f"CREATE SUBSCRIPTION {name} CONNECTION '{hosts} user=postgres'"
+        subscriber.execute(f"CREATE SUBSCRIPTION {name} CONNECTION '{several_hosts(c, 1, 2)}'"
                            f" PUBLICATION {name}")
         poll("the first copy", lambda: subscriber.value(
             "SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel") == "t", SECONDS)

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import threading
 
-from consumer import allow_wal2json
+from consumer import allow_wal2json, several_hosts
 from harness import PACE, Cluster, Error, equal, fails, long_test, main, poll, setup, test
 from postgres import BIN
 from pq import Connection
@@ -25,13 +25,6 @@ setup(nodes=3, init_options="data_groups => 3", conf=CONF)
 def plain(c, node):
     """A database that is not replicated, for a subscriber that does not use nodedb."""
     return Connection(c.servers[node].dsn(untidy.DATABASE), 60)
-
-
-def several_hosts(c, *nodes):
-    servers = [c.servers[i] for i in nodes]
-    return "host=%s port=%s dbname=%s user=postgres" % (
-        ",".join(s.host for s in servers), ",".join(str(s.port) for s in servers),
-        servers[0].database)
 
 
 def wait_for_slots(c, name, count):

@@ -80,6 +80,14 @@ class Stream(pq.Connection):
         self.result(60)
 
 
+def several_hosts(c: Any, *nodes: int) -> str:
+    """A connection string that lists these nodes in order."""
+    servers = [c.servers[i] for i in nodes]
+    return "host=%s port=%s dbname=%s user=postgres" % (
+        ",".join(s.host for s in servers), ",".join(str(s.port) for s in servers),
+        servers[0].database)
+
+
 def wait_until_idle(c: Any) -> None:
     poll("idle slots", lambda: not any(
         c.execute(node, "SELECT FROM pg_replication_slots WHERE active") for node in c))

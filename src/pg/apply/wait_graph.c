@@ -59,6 +59,12 @@ static bool is_applier(int pid)
 	return database_workers_is_applier(pid) || parallel_is_worker(pid);
 }
 
+/* A builder names its table where other processes name a row (lock_waiting_note_row()). */
+static bool is_index_builder(const LockSpec *last_row)
+{
+	return last_row->table != 0 && locks_is_table_mode(last_row->mode);
+}
+
 /* A reader's branch can deadlock with the sharding of its table, while all writers wait. */
 static bool is_branch_behind_upgrade(PGPROC *proc)
 {
@@ -130,7 +136,7 @@ static long next_due_ms(const LockWait *wait, long age)
  */
 static long first_due_ms(const LockWait *wait, const LockSpec *last_row)
 {
-	if (last_row->table != 0 && locks_is_table_mode(last_row->mode))
+	if (is_index_builder(last_row))
 		return TABLE_CHECK_FROM_MS;
 	if (wait->kind == LOCK_WAIT_TABLE ||
 		(wait->timeout_ms == LOCKS_YIELDING && wait->kind != LOCK_WAIT_OTHER))
@@ -394,7 +400,7 @@ static void describe_heavyweight_wait(LockWait *wait, const LockInstanceData *lo
 	LockTagType type = (LockTagType) lock->locktag.locktag_type;
 	bool on_row =
 		type == LOCKTAG_TUPLE || type == LOCKTAG_TRANSACTION || type == LOCKTAG_SPECULATIVE_TOKEN;
-	bool builds_index = locks_is_table_mode(last_row->mode);
+	bool builds_index = is_index_builder(last_row);
 
 	wait->kind = LOCK_WAIT_OTHER;
 	wait->mode = lock_shared_key_mode(lock->waitLockMode);

@@ -13,7 +13,7 @@ extern List *index_order_list(Oid table);
 
 /* At the origin, before a command: add the order for each of those tables as a result. */
 extern void index_order_describe(DdlCommand *c);
-/* At the origin: call `run` with the indexes that `is_postponed` selects last in these tables. */
+/* At the origin: move the selected indexes to the end of each table's list while `run` runs. */
 extern void index_order_postpone(const List *tables, bool (*is_postponed)(Oid index),
 								 void (*run)(void *arg), void *arg);
 /* On a replica: call `run` with those orders in force. */

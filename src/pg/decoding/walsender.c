@@ -515,23 +515,15 @@ static bool can_fail_over(void)
 		   nodedb_read_consistency >= READ_BOUNDED && !slots_mine_is_transient();
 }
 
-/* Invariant 3. An idle walsender gets here with each keepalive, and each reply of its consumer. */
+/* Invariant 3. An idle walsender runs this only when it sends a keepalive or gets a reply. */
 static void end_stream_if_stalled(void)
 {
 	static uint64 stalled_since_ms = 0;
 	Serving serving = serving_check();
+	uint64 grace_ms = serving.reason == SERVING_REMOVED ? 0 : nodedb_commit_timeout;
 
-	if (!serving_misses_commits(serving.reason))
-	{
-		stalled_since_ms = 0;
-		return;
-	}
-	if (stalled_since_ms == 0)
-		stalled_since_ms = serving_clock_ms();
-	if (serving.reason != SERVING_REMOVED &&
-		serving_clock_ms() < stalled_since_ms + nodedb_commit_timeout)
-		return;
-	if (can_fail_over() && !theirs->is_send_pending())
+	if (serving_has_lasted(&stalled_since_ms, serving_misses_commits(serving.reason), grace_ms) &&
+		can_fail_over() && !theirs->is_send_pending())
 		ereport(FATAL, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 						errmsg("terminating the change stream because this node %s",
 							   serving_reason_predicate(serving.reason)),

@@ -47,7 +47,7 @@ extern long lock_waiting_elapsed_ms(void);
 extern void lock_waiting_note_timeout(void);
 /* While this is set, the backend is the victim of every deadlock that it is in. */
 extern void lock_waiting_set_yielding(bool yields);
-/* If that is set, raises 40P01 when a concurrent index command waits for this transaction to end. */
+/* In a yielding backend, raises 40P01 if a concurrent index command waits for its transaction. */
 extern void lock_waiting_yield_if_awaited(void);
 /* Names the row for nodedb.locks, in case heap makes this backend wait for it. An index builder names its table in a table mode. */
 extern void lock_waiting_note_row(const LockSpec *spec);

@@ -33,18 +33,6 @@
 #define NO_APPLIER_MS 5000	 /* the raft worker restarts the applier once a second */
 #define READ_POSTMASTER_MS 150
 
-/* Whether `condition` has been true at every call for `duration_ms`. */
-static bool has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
-{
-	uint64 now_ms = serving_clock_ms();
-
-	if (!condition)
-		*since_ms = 0;
-	else if (*since_ms == 0)
-		*since_ms = now_ms;
-	return condition && now_ms - *since_ms >= duration_ms;
-}
-
 /* A group that only some nodes hold does not count, because it fails on all nodes alike. */
 static bool group_lacks_leader(void)
 {
@@ -103,8 +91,8 @@ static bool is_not_applying(void)
 	int blocker;
 
 	pg_atomic_write_u32(&nodedb_health->stalled_pid, stalled_pid);
-	cannot_apply = has_lasted(&cannot_apply_since_ms, cannot_apply, CANNOT_APPLY_MS);
-	no_applier = has_lasted(&no_applier_since_ms, no_applier, NO_APPLIER_MS);
+	cannot_apply = serving_has_lasted(&cannot_apply_since_ms, cannot_apply, CANNOT_APPLY_MS);
+	no_applier = serving_has_lasted(&no_applier_since_ms, no_applier, NO_APPLIER_MS);
 	/* A slow disk that all nodes share must not take them all out of service. */
 	return cannot_apply || no_applier || group_is_frozen() || applier_is_blocked(&blocker) ||
 		   (stalled_pid != 0 && pg_atomic_read_u32(&nodedb_health->other_is_ready));
@@ -167,10 +155,10 @@ static bool has_lost_sequencer(bool has_majority)
 {
 	static uint64 since_ms = 0;
 
-	return has_lasted(&since_ms,
-					  has_majority && node_limits_sequencer(rw.node) &&
-						  nodedb_shared->sequencer.raft.leader == 0,
-					  serving_patience_ms());
+	return serving_has_lasted(&since_ms,
+							  has_majority && node_limits_sequencer(rw.node) &&
+								  nodedb_shared->sequencer.raft.leader == 0,
+							  serving_patience_ms());
 }
 
 void serving_watch_turn(void)
@@ -178,8 +166,8 @@ void serving_watch_turn(void)
 	static uint64 no_leader_since_ms = 0;
 	bool has_majority = node_hears_majority(rw.node);
 	/* After a partition has healed, the election gets its full time. */
-	bool no_leader = has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
-								serving_patience_ms());
+	bool no_leader = serving_has_lasted(&no_leader_since_ms, has_majority && group_lacks_leader(),
+										serving_patience_ms());
 	const Progress *progress = progress_watch_result();
 	ServingReason measured = progress_serving_reason(progress);
 	bool not_applying = is_not_applying() || measured == SERVING_NOT_APPLYING;

@@ -61,6 +61,17 @@ uint64 serving_clock_ms(void)
 	return monotonic_ms() + 1;
 }
 
+bool serving_has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms)
+{
+	uint64 now_ms = serving_clock_ms();
+
+	if (!condition)
+		*since_ms = 0;
+	else if (*since_ms == 0)
+		*since_ms = now_ms;
+	return condition && now_ms - *since_ms >= duration_ms;
+}
+
 uint64 serving_patience_ms(void)
 {
 	return Max((uint64) PATIENCE_ELECTION_TIMEOUTS * nodedb_election_timeout, PATIENCE_MIN_MS);

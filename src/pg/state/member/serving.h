@@ -28,7 +28,7 @@ typedef struct Serving
 
 extern Serving serving_check(void);
 
-/* Whether the reason keeps new commits from this node's tables, although others may have them. */
+/* Whether a node in this state applies no new commits, although other nodes may. */
 extern bool serving_misses_commits(ServingReason reason);
 
 /*
@@ -58,5 +58,8 @@ extern uint64 serving_patience_ms(void);
 
 /* A monotonic clock in milliseconds that all processes share. It is never 0. */
 extern uint64 serving_clock_ms(void);
+
+/* Whether `condition` has been true at every call for `duration_ms`. *since_ms starts as 0. */
+extern bool serving_has_lasted(uint64 *since_ms, bool condition, uint64 duration_ms);
 
 #endif
