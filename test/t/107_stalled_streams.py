@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""A subscriber leaves a node that is running but gets no more changes."""
+"""A subscriber leaves a node that is running but gets no more changes.
+
+The settings keep the servers quiet, so that no message or WAL record wakes an idle walsender.
+"""
 from contextlib import contextmanager
 
 from consumer import several_hosts
@@ -10,7 +13,9 @@ import untidy
 from workers import paused
 
 setup(nodes=3, conf=["wal_level = logical", "nodedb.stream_positions = log",
-                     "wal_sender_timeout = 0", "wal_retrieve_retry_interval = 200ms"])
+                     "autovacuum = off", "bgwriter_delay = 10s",
+                     "wal_sender_timeout = 0", "wal_receiver_timeout = 0",
+                     "wal_receiver_status_interval = 0", "wal_retrieve_retry_interval = 200ms"])
 
 
 def accepts_consumer(c, node, options=""):

@@ -45,7 +45,9 @@
 #include "replication/walsender_private.h"
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
+#include "utils/timeout.h"
 
+#define STALL_CHECK_MS 1000
 #define HEADER 25 /* of a data message: 'w', two positions and a timestamp */
 
 static const PQcommMethods *theirs;
@@ -515,13 +517,31 @@ static bool can_fail_over(void)
 		   nodedb_read_consistency >= READ_BOUNDED && !slots_mine_is_transient();
 }
 
-/* Invariant 3. An idle walsender runs this only when it sends a keepalive or gets a reply. */
+/* PostgreSQL's signal handler sets the latch, which is all that is needed. */
+static void on_check_timeout(void)
+{
+}
+
+/* An idle walsender would sleep until its next keepalive, which may never be due. */
+static void schedule_check(void)
+{
+	static TimeoutId timeout = MAX_TIMEOUTS;
+
+	if (timeout == MAX_TIMEOUTS)
+		timeout = RegisterTimeout(USER_TIMEOUT, on_check_timeout);
+	if (!get_timeout_active(timeout))
+		enable_timeout_after(timeout, STALL_CHECK_MS);
+}
+
+/* Invariant 3. This follows a flush, because each wakeup may have queued a keepalive. */
 static void end_stream_if_stalled(void)
 {
 	static uint64 stalled_since_ms = 0;
 	Serving serving = serving_check();
 	uint64 grace_ms = serving.reason == SERVING_REMOVED ? 0 : nodedb_commit_timeout;
 
+	if (can_fail_over())
+		schedule_check();
 	if (serving_has_lasted(&stalled_since_ms, serving_misses_commits(serving.reason), grace_ms) &&
 		can_fail_over() && !theirs->is_send_pending())
 		ereport(FATAL, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
@@ -534,9 +554,12 @@ static void end_stream_if_stalled(void)
 
 static int flush_if_writable(void)
 {
+	int result;
+
 	translate_replies();
+	result = theirs->flush_if_writable();
 	end_stream_if_stalled();
-	return theirs->flush_if_writable();
+	return result;
 }
 
 static bool is_send_pending(void)
