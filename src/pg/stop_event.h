@@ -11,6 +11,7 @@
  *             index-looked       ... and the early look for duplicates, of a unique one, is over
  *             index-adopting     ... and the last step has its snapshot, but no lock yet
  *             shards-ready       a table is about to be distributed: every node has its rows prepared, nothing is reserved
+ *             shards-cluster-locked  ... it has the cluster's locks, and has not strengthened this node's yet; the applier as well
  *             shards-taken       ... the builder has committed what this transaction takes, which is locked and not changed yet; the applier as well
  *             split-planned      split_group() has chosen the tables, and has not locked them yet
  *             split-added        split_group() has its locks and the new group, and has given it no table yet

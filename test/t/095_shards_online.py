@@ -144,8 +144,44 @@ def update_of_a_locked_row_passes_the_command(c):
 	equal([ways(c, i, "locked") for i in c], [(3, 0)] * 3)
 
 
+def reader_passes(c, node, command, table, written):
+	"""A transaction reads the table, and writes while the command waits for it."""
+	with c.connect(node) as reader, Session(c, 1, PATIENT) as session:
+		before = int(reader.value("SELECT n FROM %s WHERE id = 1" % written))
+		reader.execute("BEGIN; SELECT FROM %s" % table)
+		session.start(command)
+		await_lock(c, node, "NOT granted AND (mode = 'AccessExclusiveLock' OR locktype = 'virtualxid')")
+		reader.execute("UPDATE %s SET n = n + 1 WHERE id = 1; COMMIT" % written)
+		equal(session.end(), "ok", "%s, reader on node %d" % (command, node))
+	for i in c:
+		equal(int(c.value(i, "SELECT n FROM %s WHERE id = 1" % written)), before + 1)
+
+
+@test
+def reader_that_writes_passes_the_command(c):
+	"""It would pass ALTER TABLE too. No node loses its prepared copy."""
+	make(c, "CREATE TABLE passed (id int PRIMARY KEY, n int); INSERT INTO passed VALUES (1, 0), (2, 0)")
+	for command, node in zip(sharding_commands("passed") * 2, (1, 2) * 3):
+		reader_passes(c, node, command, "passed", "passed")
+	c.wait_caught_up()
+	equal([ways(c, i, "passed") for i in c], [(6, 0)] * 3)
+
+
+@test
+def the_command_gives_way_to_a_reader_that_writes_a_related_table(c):
+	make_related(c, "yields")
+	cases = itertools.product((1, 2), ("yields", "yields_parent"))
+	for command, (node, written) in zip(sharding_commands("yields") * 2, cases):
+		reader_passes(c, node, command, "yields", written)
+	c.wait_caught_up()
+	equal([ways(c, i, "yields") for i in c], [(4, 0)] * 3)
+
+
 def reader_writes(c, node, command, table, written, early):
-	"""A transaction reads the table. It writes before (early) or after the command has begun to wait for the readers."""
+	"""A transaction reads the table. It writes before (early) or after the command has begun to wait for the readers.
+
+	The command's transaction blocks the writers first, so the command cannot give way."""
+	command = "BEGIN; LOCK %s IN EXCLUSIVE MODE; %s; COMMIT" % (", ".join(dict.fromkeys((written, table))), command)
 	with Session(c, node) as reader, c.connect(1) as holder, Session(c, 1, PATIENT) as session:
 		update = "UPDATE %s SET n = n + 1 WHERE id = 1" % written
 		reader.execute("BEGIN; SELECT FROM %s" % table)
@@ -173,7 +209,28 @@ def reader_that_writes_gets_a_serialization_failure(c):
 	make(c, "CREATE TABLE seen (id int PRIMARY KEY, n int); INSERT INTO seen VALUES (1, 0), (2, 0)")
 	for command, (node, early) in zip(sharding_commands("seen") * 2, itertools.product((1, 2), (False, True))):
 		reader_writes(c, node, command, "seen", "seen", early)
-	equal([ways(c, i, "seen") for i in c], [(4, 0)] * 3)
+	equal([ways(c, i, "seen") for i in c], [(0, 4)] * 3)
+
+
+@test
+def reader_that_outlasts_all_attempts_cannot_starve_the_command(c):
+	"""The command then blocks only the writers, and fails the reader if it writes."""
+	make_related(c, "slow")
+	for node, command in zip((1, 2), sharding_commands("slow")):
+		with c.connect(node) as reader, Session(c, 1, "SET deadlock_timeout = '100ms'", "SET nodedb.stop_at = 'shards-ready,shards-cluster-locked'") as session:
+			session.start(command)
+			stopped(c, 1, "shards-ready", session.pid)
+			reader.execute("BEGIN; SELECT FROM slow")
+			release(c, 1, "shards-ready")
+			stopped(c, 1, "shards-cluster-locked", session.pid)
+			reader.send("UPDATE slow SET n = n + 1 WHERE id = 1")
+			await_lock(c, node, "relation = 'slow'::regclass AND mode = 'RowExclusiveLock' AND NOT granted")
+			release(c, 1, "shards-cluster-locked")
+			fails("40001", reader.result)
+			reader.execute("ROLLBACK")
+			equal(session.end(), "ok", command)
+		c.wait_caught_up()
+	equal([ways(c, i, "slow") for i in c], [(2, 0)] * 3)
 
 
 @test
@@ -202,7 +259,7 @@ def reader_that_writes_a_related_table_gets_a_serialization_failure(c):
 	cases = itertools.product((1, 2), ("related", "related_parent"), (False, True))
 	for command, (node, written, early) in zip(sharding_commands("related") * 3, cases):
 		reader_writes(c, node, command, "related", written, early)
-	equal([ways(c, i, "related") for i in c], [(8, 0)] * 3)
+	equal([ways(c, i, "related") for i in c], [(0, 8)] * 3)
 
 
 @long_test
@@ -234,7 +291,7 @@ def transactions_that_strengthen_their_locks_do_not_starve_the_command(c):
 		ended.set()
 		for thread in threads:
 			thread.join(SECONDS)
-	equal([str(error) for error in errors if error.sqlstate != "40001"], [])
+	equal([str(error) for error in errors], [])
 	same_everywhere(c, "busy")
 	equal([int(n) for n, in c.execute(1, "SELECT n FROM busy ORDER BY id")], commits)
 	equal([ways(c, i, "busy") for i in c], [(3, 0)] * 3)
@@ -639,6 +696,25 @@ def schema_change_in_the_middle(c):
 		release(c, 1, "shards-ready")
 		equal(session.end(), "42P01")
 	nothing_is_left(c)
+
+
+@test
+def a_ready_builder_notices_a_change_that_has_not_waited_for_it(c):
+	"""Without the cluster's locks, nothing tells the other nodes' builders of the change."""
+	make(c, "CREATE TABLE unlocked (id int PRIMARY KEY, n int)", "INSERT INTO unlocked SELECT g, g FROM generate_series(1, 1000) g")
+	changes = ("ALTER TABLE unlocked ADD later int DEFAULT 7", "ALTER TABLE unlocked DROP n, ADD n int DEFAULT 8", "ALTER TABLE unlocked ALTER later TYPE bigint")
+	for command, change in zip(sharding_commands("unlocked"), changes):
+		with Session(c, 1, "SET nodedb.stop_at = 'shards-ready'") as session, Session(c, 1, "SET nodedb.debug_skip_locks = 100") as other:
+			session.start(command)
+			stopped(c, 1, "shards-ready", session.pid)
+			other.execute(change)
+			other.execute("INSERT INTO unlocked (id) SELECT max(id) + 1 FROM unlocked")
+			rows = other.execute("TABLE unlocked ORDER BY id")
+			release(c, 1, "shards-ready")
+			equal(session.end(), "ok", command)
+		for i in c:
+			equal(c.execute(i, "TABLE unlocked ORDER BY id"), rows, change)
+		nothing_is_left(c)
 
 
 @long_test

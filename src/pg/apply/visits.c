@@ -347,8 +347,9 @@ static void look_up_table(uint32 i, const SharedVisit *shared)
 	held[i].mode = lock_shared_table_mode(shared->spec.mode);
 	/* The table lock that an inactive visit waits for may rename or replace the table. */
 	held[i].looked_up = shared->state != VISIT_INACTIVE;
-	/* A shard builder would keep its lock until its own command gets the table. */
-	if (held[i].looked_up && OidIsValid(relid) && held[i].mode == AccessExclusiveLock)
+	/* Such a lock outdates a shard builder's copy, unless it is for the switch to that copy. */
+	if (held[i].looked_up && OidIsValid(relid) && held[i].mode == AccessExclusiveLock &&
+		!(shared->note.upgrades && ddl_switch_is_prepared()))
 		ddl_before_change(list_make1_oid(relid));
 	set_progress(i, shared->state != VISIT_INACTIVE ? VISIT_WAITING : VISIT_UNSEEN);
 }

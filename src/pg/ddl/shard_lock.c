@@ -1,8 +1,8 @@
 /*
  * shard_lock.c: takes this node's locks for sharding a table (shard_lock.h).
  *
- * The cluster's locks already block the writers (table_locks.c), but they admit readers because
- * the builder is one. This step blocks the readers too, at the origin and in each replay.
+ * The cluster's locks already block the writers (shard_cluster_lock.c). If they still admit readers,
+ * this step blocks those too, at the origin and in each replay.
  *
  * Invariants:
  * 1. A transaction that has read one of the tables and waits to write fails with 40001
@@ -175,14 +175,24 @@ List *ddl_shards_visible_ancestors(Oid relid)
 	return OidIsValid(parent) ? lcons_oid(parent, ddl_shards_visible_ancestors(parent)) : NIL;
 }
 
+List *ddl_shards_own_tables(Oid relid)
+{
+	return list_concat(find_all_inheritors(relid, NoLock, NULL),
+					   ddl_shards_visible_ancestors(relid));
+}
+
+bool ddl_shards_drops_foreign_keys(Oid relid)
+{
+	return get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
+}
+
 void ddl_shards_lock(Oid relid)
 {
-	bool is_sharded = get_rel_relkind(relid) == RELKIND_PARTITIONED_TABLE;
-	Locks locks = {.own = find_all_inheritors(relid, NoLock, NULL),
+	Locks locks = {.own = ddl_shards_own_tables(relid),
 				   .tables = ddl_sharding_locks(relid),
-				   .connected_mode = is_sharded ? AccessExclusiveLock : ShareRowExclusiveLock};
+				   .connected_mode = ddl_shards_drops_foreign_keys(relid) ? AccessExclusiveLock
+																		  : ShareRowExclusiveLock};
 
-	locks.own = list_concat(locks.own, ddl_shards_visible_ancestors(relid));
 	locks.backs_off = (!apply_active || apply_prepares) && list_length(locks.tables) > 1;
 	locks.tables = move_partitions_last(list_concat_unique_oid(locks.tables, locks.own));
 	lock_upgrade_run(lock_with_retries, &locks);

@@ -16,6 +16,7 @@
 #include "table_locks.h"
 
 #include "ddl.h"
+#include "shard_cluster_lock.h"
 
 #include "capture/range_keys.h"
 #include "capture/writeset.h"
@@ -23,13 +24,11 @@
 #include "locks/owner.h"
 #include "locks/polite.h"
 #include "locks/tables.h"
-#include "locks/upgrade.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
-#include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
 #include "access/table.h"
@@ -288,12 +287,6 @@ bool ddl_locks_relations(const DdlCommand *c)
 typedef struct Locking
 {
 	const DdlCommand *command;
-	List *first; /* tables that are locked before the command's own list */
-	LOCKMODE first_mode;
-	LockAttempts attempts;
-	List *blocked;	 /* tables whose writers an earlier command of the transaction blocks */
-	Oid last_asked;	 /* the table at which an attempt has ended */
-	bool deadlocked; /* it has ended with a deadlock */
 	int failed_rounds;
 	List *yielded_at;  /* the tables at which the command has given up its locks */
 	Oid awaited_table; /* the table that the command waits for with TABLE_LOCK_YIELD */
@@ -322,29 +315,6 @@ static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wa
 	return taken;
 }
 
-/*
- * An attempt must outlast the open transactions, so its timeouts grow. Once the command holds a
- * table, a long wait can make a writer the victim of a deadlock, so that timeout grows far slower.
- */
-static void set_attempt_timeout(const Locking *locking, bool holds_a_table)
-{
-	int rounds_per_step = holds_a_table ? 8 : 1;
-
-	if (locking->blocked == NIL)
-		lock_attempts_limit(&locking->attempts,
-							lock_attempt_ms() * (1 + locking->failed_rounds / rounds_per_step));
-}
-
-/* To give up an attempt would not help a holder of the table that waits for an earlier lock. */
-static TableLockWait prepare_wait(Locking *locking, Oid relid, LOCKMODE mode)
-{
-	locking->last_asked = relid;
-	if (locking->blocked == NIL)
-		return wait_of(locking->command);
-	lock_upgrade_fail_writers(relid, mode, locking->blocked);
-	return TABLE_LOCK_INSIST;
-}
-
 static void lock_in_order(void *arg)
 {
 	Locking *locking = arg;
@@ -354,110 +324,15 @@ static void lock_in_order(void *arg)
 
 	if (ddl_is_extension(c->stmt))
 		relids = tables_of_update(c);
-	foreach (cell, locking->first)
-	{
-		set_attempt_timeout(locking, foreach_current_index(cell) > 0);
-		locking->any |=
-			table_locks_acquire(lfirst_oid(cell), locking->first_mode,
-								prepare_wait(locking, lfirst_oid(cell), locking->first_mode));
-	}
 	foreach (cell, relids)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
-		/* Readers may continue: each node's shard builder, and any client during a script. */
-		if (IsA(c->stmt, CallStmt))
-			mode = Min(mode, ExclusiveLock);
-		else if (ddl_is_extension(c->stmt))
+		/* Readers may continue during a script. */
+		if (ddl_is_extension(c->stmt))
 			mode = ExclusiveLock;
-		locking->any |=
-			acquire(locking, lfirst_oid(cell), mode, prepare_wait(locking, lfirst_oid(cell), mode));
+		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
 	}
-}
-
-static void lock_as_upgrade(void *arg)
-{
-	lock_upgrade_run(lock_in_order, arg);
-}
-
-static bool ends_only_attempt(void *arg, const ErrorData *error)
-{
-	Locking *locking = arg;
-
-	locking->deadlocked = error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
-	return locking->deadlocked || lock_attempts_may_retry(&locking->attempts, error);
-}
-
-static bool is_attempt_timeout(void *arg, const ErrorData *error)
-{
-	return lock_attempts_may_retry(&((Locking *) arg)->attempts, error);
-}
-
-static bool lock_last_asked(void *arg)
-{
-	Locking *locking = arg;
-
-	(void) table_locks_acquire(locking->last_asked, ExclusiveLock, wait_of(locking->command));
-	return false;
-}
-
-static void await_last_asked(void *arg)
-{
-	(void) subtransaction_keep_if(lock_last_asked, arg);
-}
-
-static bool try_to_lock_all(Locking *locking, LOCKMODE first_mode)
-{
-	bool upgrades = first_mode != ExclusiveLock || locking->blocked != NIL;
-
-	locking->first_mode = first_mode;
-	if (subtransaction_try(upgrades ? lock_as_upgrade : lock_in_order, ends_only_attempt, locking))
-		return true;
-	/* A deadlock without the attempt's locks would recur forever, so it fails the command. */
-	if (locking->deadlocked)
-		(void) subtransaction_try(await_last_asked, is_attempt_timeout, locking);
-	return false;
-}
-
-/*
- * Online sharding locks a table and those that foreign keys connect it with, which writers lock in
- * any order. It begins with the referenced tables, as cascades do. If a table stays busy it releases
- * them all, at first before a cycle would be checked, and later begins with another one.
- *
- * The attempts alternate between two methods, because each can starve. Taking EXCLUSIVE at once lets
- * a transaction go from SELECT FOR UPDATE to UPDATE, but blocks the foreign key checks of the writers
- * that the command waits for next. Taking SHARE ROW EXCLUSIVE first does the opposite.
- *
- * If the transaction blocks one of the tables' writers already, it waits without giving way.
- */
-static void lock_all_or_none(Locking *locking)
-{
-	ListCell *cell;
-
-	foreach (cell, ddl_sharding_tables((CallStmt *) locking->command->stmt))
-		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER &&
-			!list_member_oid(locking->command->only_referenced, lfirst_oid(cell)))
-			locking->first = lcons_oid(lfirst_oid(cell), locking->first);
-	foreach (cell, locking->command->relations)
-		if (table_locks_local_mode(lfirst_oid(cell)) >= ShareLock)
-			locking->blocked = lappend_oid(locking->blocked, lfirst_oid(cell));
-	locking->attempts = lock_attempts_begin();
-	PG_TRY();
-	{
-		while (!try_to_lock_all(locking, ExclusiveLock) &&
-			   !try_to_lock_all(locking, ShareRowExclusiveLock))
-		{
-			Oid first = linitial_oid(locking->first);
-
-			locking->first = lappend_oid(list_delete_first(locking->first), first);
-			locking->failed_rounds++;
-		}
-	}
-	PG_FINALLY();
-	{
-		lock_attempts_restore(&locking->attempts);
-	}
-	PG_END_TRY();
 }
 
 static bool has_yielded(void *arg, const ErrorData *error)
@@ -495,13 +370,12 @@ bool ddl_lock_relations(const DdlCommand *c)
 
 	if (!ddl_locks_relations(c))
 		return false;
+	if (IsA(c->stmt, CallStmt))
+		return shard_cluster_lock(c);
 	if (wait_of(c) == TABLE_LOCK_POLITE && ddl_lock_mode(c->stmt) >= ShareLock)
 		return lock_politely(c);
-	if (IsA(c->stmt, CallStmt) && list_length(ddl_sharding_tables((CallStmt *) c->stmt)) > 1)
-		lock_all_or_none(&locking);
-	else
-		while (!subtransaction_try(lock_in_order, has_yielded, &locking))
-			(void) subtransaction_keep_if(await_table_and_release, &locking);
+	while (!subtransaction_try(lock_in_order, has_yielded, &locking))
+		(void) subtransaction_keep_if(await_table_and_release, &locking);
 	return locking.any;
 }
 

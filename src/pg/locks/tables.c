@@ -107,7 +107,8 @@ static bool describe_request(TableRequest *request)
 	request->note.patience_ms = (uint32) Max(nodedb_schema_wait, 1000);
 	/* An older node's deadlock detector would find no victim in such a command's cycle. */
 	request->note.upgrades =
-		(request->wait == TABLE_LOCK_UPGRADE || request->wait == TABLE_LOCK_INSIST) &&
+		(request->wait == TABLE_LOCK_UPGRADE || request->wait == TABLE_LOCK_INSIST ||
+		 request->wait == TABLE_LOCK_SHARD) &&
 		cluster_runs_0_7();
 	return !lock_owner_has(&request->spec);
 }
@@ -318,7 +319,7 @@ static void pause_politely(int attempts)
 /* Returns 0 for the session's own. */
 static uint32 deadlock_timeout_of(TableLockWait wait)
 {
-	if (wait == TABLE_LOCK_YIELD)
+	if (wait == TABLE_LOCK_YIELD || wait == TABLE_LOCK_SHARD)
 		return LOCKS_YIELDING;
 	return wait == TABLE_LOCK_INSIST && cluster_runs_0_7() ? LOCKS_PREFERRED : 0;
 }

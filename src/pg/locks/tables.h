@@ -14,6 +14,7 @@ typedef enum TableLockWait
 	TABLE_LOCK_UPGRADE, /* the same, for a command that will strengthen the lock (upgrade.h) */
 	TABLE_LOCK_INSIST,	/* an upgrade that cannot give way, so a deadlock gets another victim */
 	TABLE_LOCK_YIELD,	/* like TABLE_LOCK_QUEUE, but always the victim of a deadlock */
+	TABLE_LOCK_SHARD,	/* announced like an upgrade, but always the victim of a deadlock */
 	TABLE_LOCK_NOWAIT,	/* 55P03 if the table is busy */
 	TABLE_LOCK_POLITE	/* in short attempts, which delay later statements by 2 s at most */
 } TableLockWait;

@@ -1,10 +1,11 @@
 /*
  * upgrade.h: lets a command strengthen its table locks without a deadlock error.
  *
- * Sharding first blocks the writers of a table, and later its readers too. A transaction that has
- * read the table and then wants to write it deadlocks with that second step, although on its own it
- * has done nothing wrong. Releasing the first lock would starve the command under a load of such
- * transactions. So the transaction fails with 40001, as it does if it blocks the applier.
+ * If sharding cannot lock its tables at once, it first blocks their writers, and later their readers.
+ * A transaction that has read a table and then wants to write it deadlocks with that second step,
+ * although on its own it has done nothing wrong. Releasing the first lock would starve the command
+ * under a load of such transactions. So the transaction fails with 40001, as it does if it blocks
+ * the applier.
  */
 #ifndef NODEDB_LOCKS_UPGRADE_H
 #define NODEDB_LOCKS_UPGRADE_H

@@ -6,7 +6,7 @@
  * nothing and its client would not expect to retry it. So its plan is started without waiting and ended at once when it is to run; the transaction
  * is committed, as CALL would, and nothing is held while waiting; then the text is analyzed and planned again, under the new schema.
  *
- * It does the same if a table's shards are being changed. That admits readers on each node until it switches there. A reader whose branch waits
+ * It does the same if a table's shards are being changed. That can admit readers on each node until it switches there. A reader whose branch waits
  * on a node that has switched would block its own node's switch, and be the victim of that deadlock.
  *
  * Invariants:

@@ -227,7 +227,6 @@ hand_over(ShardsCopy *c)
 {
 	TransactionId xid;
 
-	ddl_shards_copy_unlock(c);
 	ddl_shards_set_phase(SHARDS_YIELDED);
 	wake_switcher();
 	do
@@ -304,16 +303,18 @@ follow(ShardsCopy *c)
 	}
 	XLogFlush(GetXLogWriteRecPtr());
 	report_blocker(c, &blocked_since);
+	ddl_shards_copy_unlock(c);
 	ddl_shards_set_phase(SHARDS_READY);
 	while (!switcher_is_there(&xid))
 	{
 		check_wanted();
-		if (due <= GetCurrentTimestamp())
+		if (due <= GetCurrentTimestamp() && ddl_shards_copy_try_lock(c))
 		{
 			/* A pause after a long pass would make the next one longer, and that may be the last. */
 			if (run_short_pass(c))
 				due = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), PASS_EVERY_MS);
 			report_blocker(c, &blocked_since);
+			ddl_shards_copy_unlock(c);
 		}
 		sleep_ms(POLL_MS);
 	}

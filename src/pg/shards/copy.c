@@ -96,6 +96,7 @@ typedef struct Source
 {
 	Relation	rel;
 	RelFileLocator file;
+	TupleDesc	desc;			/* a copy */
 	AttrMap    *columns;		/* of the hidden tables, in its rows */
 	BlockNumber n_pages;		/* that have been looked at */
 	BlockNumber cap;
@@ -120,7 +121,8 @@ struct ShardsCopy
 	TileOrder  *order;			/* during the first pass, when the key has tiles */
 	int			n_sources;
 	Source	   *sources;
-	List	   *remote;			/* the shards that are not among them */
+	List	   *shards;			/* all that the table had at the start */
+	List	   *remote;			/* those that are not among the sources */
 	int			modulus;
 	int			n_hidden;
 	Hidden	   *hidden;
@@ -139,6 +141,7 @@ struct ShardsCopy
 	MemoryContext row_cx;
 	BufferAccessStrategy strategy;
 	bool		locked;
+	bool		was_unlocked;	/* from then on, it has the locks only for one pass at a time */
 	TimestampTz looked;			/* whether somebody waits for our lock */
 	PGAlignedBlock page;
 };
@@ -266,6 +269,7 @@ open_source(ShardsCopy *c, Source *s, Oid relid)
 				(errcode(ERRCODE_WRONG_OBJECT_TYPE),
 				 errmsg("\"%s\" is not a replicated table", RelationGetRelationName(s->rel))));
 	s->file = s->rel->rd_locator;
+	s->desc = CreateTupleDescCopy(RelationGetDescr(s->rel));
 	s->columns = pg_attrmap_by_name(RelationGetDescr(s->rel), c->desc);
 	s->cap = Max(RelationGetNumberOfBlocks(s->rel), 64);
 	s->pages = MemoryContextAllocHuge(CurrentMemoryContext, s->cap * sizeof(uint64));
@@ -349,7 +353,7 @@ ddl_shards_copy_begin(const ShardsJob *job)
 		find_hash(c, table, job->column);
 	if (dimensions_have_tiles(&c->key))
 		c->order = tile_order_begin(&c->key, c->desc);
-	sources = find_inheritance_children(c->relid, AccessShareLock);
+	sources = c->shards = find_inheritance_children(c->relid, AccessShareLock);
 	if (table->rd_rel->relkind == RELKIND_RELATION)
 		sources = list_make1_oid(c->relid);
 	if (sources == NIL)
@@ -961,7 +965,7 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 	{
 		const LockInstanceData *l = &locks->locks[i];
 
-		blocks |= l->waitLockMode == AccessExclusiveLock && l->locktag.locktag_type == LOCKTAG_RELATION && l->locktag.locktag_field1 == MyDatabaseId &&
+		blocks |= !c->was_unlocked && l->waitLockMode == AccessExclusiveLock && l->locktag.locktag_type == LOCKTAG_RELATION && l->locktag.locktag_field1 == MyDatabaseId &&
 			is_ours(c, l->locktag.locktag_field2);
 		blocks |= l->waitLockMode != NoLock && l->locktag.locktag_type == LOCKTAG_VIRTUALTRANSACTION &&
 			l->locktag.locktag_field1 == pg_vxid_backend(MyProc) && move_is_blocked_by_self();
@@ -972,25 +976,88 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_IN_USE), errmsg("another process is waiting for a lock on the table that is being sharded")));
 }
 
-void
-ddl_shards_copy_unlock(ShardsCopy *c)
+/* Unlocks the table and the first `count` sources. */
+static void
+unlock_sources(const ShardsCopy *c, int count)
 {
-	for (int i = 0; i < c->n_sources; i++)
+	for (int i = 0; i < count; i++)
 		if (RelationGetRelid(c->sources[i].rel) != c->relid)
 			UnlockRelationOid(RelationGetRelid(c->sources[i].rel), AccessShareLock);
 	UnlockRelationOid(c->relid, AccessShareLock);
+}
+
+void
+ddl_shards_copy_unlock(ShardsCopy *c)
+{
+	unlock_sources(c, c->n_sources);
 	c->locked = false;
+	c->was_unlocked = true;
+}
+
+bool
+ddl_shards_copy_try_lock(ShardsCopy *c)
+{
+	if (!ConditionalLockRelationOid(c->relid, AccessShareLock))
+		return false;
+	for (int i = 0; i < c->n_sources; i++)
+	{
+		Oid			relid = RelationGetRelid(c->sources[i].rel);
+
+		if (relid != c->relid && !ConditionalLockRelationOid(relid, AccessShareLock))
+		{
+			unlock_sources(c, i);
+			return false;
+		}
+	}
+	c->locked = true;
+	ddl_shards_copy_check(c);
+	return true;
+}
+
+static bool
+has_same_columns(TupleDesc now, TupleDesc before)
+{
+	if (now->natts != before->natts)
+		return false;
+	for (int i = 0; i < now->natts; i++)
+	{
+		const FormData_pg_attribute *a = TupleDescAttr(now, i);
+		const FormData_pg_attribute *b = TupleDescAttr(before, i);
+
+		if (a->atttypid != b->atttypid || a->atttypmod != b->atttypmod || a->attcollation != b->attcollation ||
+			strcmp(NameStr(a->attname), NameStr(b->attname)) != 0)	/* a dropped column has another name */
+			return false;
+	}
+	return true;
+}
+
+static bool
+has_same_shards(const ShardsCopy *c)
+{
+	List	   *shards = find_inheritance_children(c->relid, NoLock);
+	bool		same = equal(shards, c->shards);
+
+	list_free(shards);
+	return same;
 }
 
 void
 ddl_shards_copy_check(ShardsCopy *c)
 {
+	bool		altered;
+
 	AcceptInvalidationMessages();
-	for (int i = 0; i < c->n_sources; i++)
-		if (!RelFileLocatorEquals(c->sources[i].rel->rd_locator, c->sources[i].file))
+	altered = !has_same_shards(c);
+	for (const Source *s = c->sources; s < c->sources + c->n_sources; s++)
+	{
+		if (!RelFileLocatorEquals(s->rel->rd_locator, s->file))
 			ereport(ERROR,
 					(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-					 errmsg("table \"%s\" was rewritten or truncated while it was being copied", RelationGetRelationName(c->sources[i].rel))));
+					 errmsg("table \"%s\" was rewritten or truncated while it was being copied", RelationGetRelationName(s->rel))));
+		altered |= !has_same_columns(RelationGetDescr(s->rel), s->desc);
+	}
+	if (altered)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE), errmsg("the table was altered while it was being copied")));
 }
 
 /* The transaction is about to be committed: it holds all locks that are left. */

@@ -9,7 +9,7 @@
  * Phases (who moves them):
  *   IDLE -> STARTING              lease worker, which then starts the process
  *   STARTING -> COPYING -> INDEXING -> FOLLOWING -> READY    builder; of an array SORTING, which reads the rows, comes before COPYING
- *   READY -> YIELDED              builder, asked by a switcher: it has let go of its lock, and does not look at the table
+ *   READY -> YIELDED              builder, asked by a switcher: it has ended its pass, and does not look at the table
  *   YIELDED -> DONE               builder, told that the switcher has the lock: the last changes are copied, its transaction is committed
  *   any -> FAILED                 builder: it has rolled back, and will not try again for this session
  *   any but DONE, FAILED -> IDLE  builder, when it ends; it is started again while the session waits
@@ -22,7 +22,8 @@
  *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. A bulk applier takes it while it prepares the schema change,
  *    because the last pass grows with the table and must not delay other commits. All others, and a preparation that starts again, copy the rows under the lock.
  * 3. Whether a node takes what it has prepared or copies under the lock, the same rows end in the same tables. No node needs another's copy.
- * 4. The builder holds ACCESS SHARE on the table and its local shards until it yields: what it copies has the same columns and files all the time. It yields to any session that waits for a conflicting lock.
+ * 4. The builder holds ACCESS SHARE on the table and its local shards until it is ready, and gives up its copy for any session that waits for a conflicting lock.
+ * 5. A ready builder holds those locks only during a pass, so that the session can lock the table on all nodes. Each such pass first checks that the shards, columns and files are unchanged.
  */
 #ifndef NODEDB_DDL_SHARDS_ONLINE_H
 #define NODEDB_DDL_SHARDS_ONLINE_H
@@ -148,7 +149,9 @@ extern void ddl_shards_copy_index(ShardsCopy *c);
 /* ereports when somebody waits for a lock that ours stands in the way of; looks twice a second. */
 extern void ddl_shards_copy_give_way(ShardsCopy *c);
 extern void ddl_shards_copy_unlock(ShardsCopy *c);
-/* ereports when the files are others than those that were copied. */
+/* Takes the locks again and calls ddl_shards_copy_check(). Returns false instead of waiting. */
+extern bool ddl_shards_copy_try_lock(ShardsCopy *c);
+/* Raises an error if the table's shards, columns or files are not those that were copied. */
 extern void ddl_shards_copy_check(ShardsCopy *c);
 extern void ddl_shards_copy_end(ShardsCopy *c);
 

@@ -113,12 +113,20 @@ ddl_shards_are_prepared(void)
 	return ready;
 }
 
+/* An ACCESS EXCLUSIVE lock assigns a transaction ID too, but uses no command ID. */
+static bool
+has_written(void)
+{
+	CommandCounterIncrement();
+	return TransactionIdIsValid(GetTopTransactionIdIfAny()) && GetCurrentCommandId(false) != FirstCommandId;
+}
+
 bool
 ddl_shards_yield(const Sharding *p)
 {
 	/* Invariant 2 of online.h. */
 	bool		again = apply_active && !apply_alone && !apply_prepares && apply_can_ask_alone;
-	bool		usable = again || ((!apply_active || apply_alone || apply_prepares) && !TransactionIdIsValid(GetTopTransactionIdIfAny()));
+	bool		usable = again || ((!apply_active || apply_alone || apply_prepares) && !has_written());
 
 	if (!is_ready(p, usable))
 		return false;
