@@ -180,8 +180,8 @@ def the_command_gives_way_to_a_reader_that_writes_a_related_table(c):
 def reader_writes(c, node, command, table, written, early):
 	"""A transaction reads the table. It writes before (early) or after the command has begun to wait for the readers.
 
-	The command's transaction blocks the writers first, so the command cannot give way."""
-	command = "BEGIN; LOCK %s IN EXCLUSIVE MODE; %s; COMMIT" % (", ".join(dict.fromkeys((written, table))), command)
+	In a transaction block, the command blocks the writers before the readers."""
+	command = "BEGIN; %s; COMMIT" % command
 	with Session(c, node) as reader, c.connect(1) as holder, Session(c, 1, PATIENT) as session:
 		update = "UPDATE %s SET n = n + 1 WHERE id = 1" % written
 		reader.execute("BEGIN; SELECT FROM %s" % table)
@@ -215,22 +215,22 @@ def reader_that_writes_gets_a_serialization_failure(c):
 @test
 def reader_that_outlasts_all_attempts_cannot_starve_the_command(c):
 	"""The command then blocks only the writers, and fails the reader if it writes."""
-	make_related(c, "slow")
-	for node, command in zip((1, 2), sharding_commands("slow")):
+	make_related(c, "outlasts")
+	for node, command in zip((1, 2), sharding_commands("outlasts")):
 		with c.connect(node) as reader, Session(c, 1, "SET deadlock_timeout = '100ms'", "SET nodedb.stop_at = 'shards-ready,shards-cluster-locked'") as session:
 			session.start(command)
 			stopped(c, 1, "shards-ready", session.pid)
-			reader.execute("BEGIN; SELECT FROM slow")
+			reader.execute("BEGIN; SELECT FROM outlasts")
 			release(c, 1, "shards-ready")
 			stopped(c, 1, "shards-cluster-locked", session.pid)
-			reader.send("UPDATE slow SET n = n + 1 WHERE id = 1")
-			await_lock(c, node, "relation = 'slow'::regclass AND mode = 'RowExclusiveLock' AND NOT granted")
+			reader.send("UPDATE outlasts SET n = n + 1 WHERE id = 1")
+			await_lock(c, node, "relation = 'outlasts'::regclass AND mode = 'RowExclusiveLock' AND NOT granted")
 			release(c, 1, "shards-cluster-locked")
 			fails("40001", reader.result)
 			reader.execute("ROLLBACK")
 			equal(session.end(), "ok", command)
 		c.wait_caught_up()
-	equal([ways(c, i, "slow") for i in c], [(2, 0)] * 3)
+	equal([ways(c, i, "outlasts") for i in c], [(2, 0)] * 3)
 
 
 @test

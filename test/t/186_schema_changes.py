@@ -501,14 +501,15 @@ def make_sharded(c, table, extra=""):
 def reshard_past_remote_reader(c, table, extra, place):
     """The reader's branch holds a shard on node `place`, and its UPDATE waits on node 1. That wait
     is past its deadlock_timeout when the command on node 2 closes the cycle. The command's own
-    deadlock_timeout keeps it from giving up its locks before that."""
+    deadlock_timeout keeps it from giving up its locks before that. It blocks the writers before the
+    readers only in a transaction block."""
     keys = make_sharded(c, table, extra)
     update = "UPDATE %s SET n = 1 WHERE id = " % table
     with Session(c, 1, "SET deadlock_timeout = 50") as reader, c.connect(2) as holder, \
             Session(c, 2, "SET deadlock_timeout = '1h'") as session:
         reader.execute("BEGIN; SELECT FROM %s WHERE id = %s" % (table, keys[place]))
         holder.execute("BEGIN; " + update + keys[2])
-        session.start("SELECT nodedb.change_shard_count('%s', 2)" % table)
+        session.start("BEGIN; SELECT nodedb.change_shard_count('%s', 2); COMMIT" % table)
         await_lock(c, 1, "relation = '%s'::regclass AND mode = 'ExclusiveLock'" % table)
         reader.start(update + keys[place])
         await_lock(c, 1, "pid = %d AND clock_timestamp() - waitstart > '0.5 s'" % reader.pid)
@@ -517,6 +518,21 @@ def reshard_past_remote_reader(c, table, extra, place):
         reader.execute("ROLLBACK")
         equal(session.end(), "ok", table)
     equal(c.execute(3, "SELECT count(*), sum(n) FROM " + table), [("30", "1")])
+
+
+@test
+def a_transaction_that_has_read_a_remote_shard_writes_before_the_resharding(c):
+    make(c, "CREATE TABLE passing_parent (id int PRIMARY KEY)")
+    for table, extra, place in (("passing", "", 3), ("passing_at_origin", "", 2),
+                                ("passing_child", ", parent int REFERENCES passing_parent", 3)):
+        keys = make_sharded(c, table, extra)
+        with c.connect(1) as reader, Session(c, 2) as session:
+            reader.execute("BEGIN; SELECT FROM %s WHERE id = %s" % (table, keys[place]))
+            session.start("SELECT nodedb.change_shard_count('%s', 2)" % table)
+            await_lock(c, 1, "relation = '%s'::regclass AND NOT granted" % table)
+            reader.execute("UPDATE %s SET n = 1; COMMIT" % table)
+            equal(session.end(), "ok", table)
+        equal(c.execute(3, "SELECT count(*), sum(n) FROM " + table), [("30", "30")])
 
 
 @test
@@ -536,7 +552,7 @@ def a_reader_that_writes_does_not_fail_the_preparation_of_resharding(c):
     keys = make_sharded(c, "read_late")
     with Session(c, 1) as reader, Session(c, 2) as session:
         stop_applier(c, 1, "bulk-read")
-        session.start("SELECT nodedb.change_shard_count('read_late', 2)")
+        session.start("BEGIN; SELECT nodedb.change_shard_count('read_late', 2); COMMIT")
         stopped(c, 1, "bulk-read")
         reader.execute("BEGIN; SELECT FROM read_late WHERE id = " + keys[1])
         local(c, 1, "ALTER SYSTEM RESET nodedb.stop_at")

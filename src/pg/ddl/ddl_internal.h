@@ -23,6 +23,7 @@ typedef struct DdlCommand
 	const struct UtilityCall *call;	/* that runs it */
 	bool		fresh;			/* the catalogs are as new as the reservation */
 	bool		confined;		/* it runs without the schema lock (confined.h) */
+	bool		in_block;		/* it has begun in a transaction block or a subtransaction */
 
 	/* classify.c */
 	DdlScope	scope;

@@ -645,6 +645,7 @@ static bool is_canceled(void *arg, const ErrorData *error)
 
 void ddl_classify_and_reserve(DdlCommand *c)
 {
+	c->in_block = IsTransactionBlock();
 	ddl_classify(c);
 	if (index_await_builds(c))
 		ddl_classify(c);

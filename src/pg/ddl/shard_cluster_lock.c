@@ -12,7 +12,8 @@
  * 1. While it excludes readers, the command is the victim of every deadlock, and only retries.
  * 2. If its transaction blocks the writers of a table already, the command waits without giving way,
  *    and does not exclude readers.
- * 3. Nor does it exclude them while a member runs 0.6, whose builders keep their locks.
+ * 3. Nor does it exclude them while a member runs 0.6, whose builders keep their locks, or in a
+ *    transaction block, which can last long after the command.
  */
 #include "shard_cluster_lock.h"
 
@@ -242,9 +243,10 @@ bool shard_cluster_lock(const DdlCommand *c)
 	Oid relid = ddl_sharded_table((CallStmt *) c->stmt);
 	List *tables = ddl_sharding_tables((CallStmt *) c->stmt);
 	List *blocked = list_blocked_tables(c);
-	Locking locking = {.command = c,
-					   .excludes_readers = tables != NIL && blocked == NIL && cluster_runs_0_7()};
+	Locking locking = {.command = c};
 
+	locking.excludes_readers =
+		tables != NIL && blocked == NIL && !c->in_block && cluster_runs_0_7();
 	if (locking.excludes_readers)
 	{
 		locking.own = ddl_shards_own_tables(relid);
