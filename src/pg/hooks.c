@@ -179,6 +179,8 @@ static ExecutorRow inner_executor_rows[] = {
 	{NULL, claims_executor_run, claims_executor_run},
 	/* Lets ON CONFLICT find a row in another shard. It gets the input after a batch has read it. */
 	{NULL, arbiters_executor_run},
+	/* Lets ON CONFLICT move a row to another shard. It must see the shard that holds the row. */
+	{NULL, upsert_moves_executor, NULL, upsert_moves_executor},
 	{earlier_executor, earlier_executor, earlier_executor, earlier_executor},
 };
 

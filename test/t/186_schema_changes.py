@@ -633,7 +633,8 @@ def the_documented_limits_of_sharded_tables_are_errors(c):
          "SELECT nodedb.create_distributed_table('z', 'k', 2)", "INSERT INTO z VALUES (1)")
     for sqlstate, sql in (("42P16", "ALTER TABLE z ALTER k TYPE bigint"),
                           ("42P16", "ALTER TABLE z DROP k"),
-                          ("0A000", "INSERT INTO z VALUES (1) ON CONFLICT (k) DO UPDATE SET k = 3"),
+                          ("0A000", "INSERT INTO z VALUES (1) ON CONFLICT (k) DO UPDATE SET k = 3"
+                                    " RETURNING xmax"),
                           ("0A000", "ALTER TABLE z CLUSTER ON z_u")):
         fails(sqlstate, c.execute, 1, sql)
 

@@ -561,7 +561,7 @@ visit(PlanState *node, void *arg)
 		return false;
 	if (IsA(node, IndexScanState) || IsA(node, IndexOnlyScanState) || IsA(node, BitmapHeapScanState))
 		wrap_index_scan(node);
-	else if (IsA(node, SeqScanState) && is_of_foreign_key(node->state) && reads_are_wanted(node) && !node_wrapper_exists(node, covered_seq_scan))
+	else if (IsA(node, SeqScanState) && is_of_foreign_key(node->state) && reads_are_wanted(node) && !node_wrapper_find(node, covered_seq_scan))
 		(void) node_wrapper_add(node, covered_seq_scan, NULL);
 	return planstate_tree_walker(node, visit, arg);
 }

@@ -58,11 +58,19 @@ extern void shard_statements_check_sample(const RangeTblEntry *table);
 /* For ONLY in an inlined function. If true, the relation has been described again as a parent. */
 extern bool shard_statements_ignore_only(PlannerInfo *root, Oid relid, RelOptInfo *rel);
 
+/* ---- upsert_moves.c ---- */
+
+/* For ExecutorRun() and ExecutorEnd(). */
+extern ExecutorHook upsert_moves_executor;
+
 /* ---- triggers.c ---- */
 
 extern CallFilter shard_triggers_want_call;
 extern CallWrapper shard_triggers_wrap_call;
 extern void shard_triggers_guard_moves(PlanState *state);
+/* Makes the row's move to another shard of the table fire the triggers of an UPDATE, or refuses it. */
+extern void shard_triggers_prepare_move(ModifyTableState *modify, ResultRelInfo *source, Oid table,
+										TupleTableSlot *row);
 /* Make COPY FROM fire AFTER triggers in the order of its input, and not shard by shard. */
 extern void shard_triggers_keep_copy_order(UtilityCall *call);
 

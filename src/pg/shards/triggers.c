@@ -9,6 +9,7 @@
  */
 #include "as_table.h"
 
+#include "move_guard.h"
 #include "moved_triggers.h"
 #include "session/copy_order.h"
 #include "shard_tid.h"
@@ -31,7 +32,6 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "utils/partcache.h"
 #include "utils/plancache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
@@ -196,17 +196,11 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 
 #define EVENTS_OF_MOVE (TRIGGER_TYPE_DELETE | TRIGGER_TYPE_INSERT)
 
-/* Stands in for the partition constraint, whose failure makes PostgreSQL move the row. */
-typedef struct MoveGuard
+typedef struct UpdatedShard
 {
-	ExprState state;
-	ExprState *constraint;
-	ExprState *outer_bounds; /* the same without the shard's own bound */
-	EState *estate;
 	ModifyTableState *modify;
 	ResultRelInfo *result;
-	Relation shard;
-} MoveGuard;
+} UpdatedShard;
 
 static bool is_enabled(const Trigger *trigger)
 {
@@ -251,60 +245,63 @@ static const char *find_transition_trigger(const ModifyTableState *modify)
 }
 
 /* This changes the statement's own copy. */
-static void silence_triggers(const ResultRelInfo *shard)
+static void silence_triggers(const ResultRelInfo *shard, int event)
 {
 	for (int i = 0; shard->ri_TrigDesc != NULL && i < shard->ri_TrigDesc->numtriggers; i++)
 	{
 		Trigger *trigger = &shard->ri_TrigDesc->triggers[i];
 
 		if (trigger->tgisclone && !trigger->tgisinternal)
-			trigger->tgtype &= ~EVENTS_OF_MOVE;
+			trigger->tgtype &= ~event;
 	}
 }
 
 /* PostgreSQL routes the row again, and gets the same ResultRelInfo. */
-static RowMove predict_move(const MoveGuard *guard, TupleTableSlot *row)
+static RowMove predict_move(ModifyTableState *modify, ResultRelInfo *source, TupleTableSlot *row)
 {
-	MemoryContext caller = MemoryContextSwitchTo(guard->estate->es_query_cxt);
-	ModifyTableState *modify = guard->modify;
+	EState *estate = modify->ps.state;
+	MemoryContext caller = MemoryContextSwitchTo(estate->es_query_cxt);
 	ResultRelInfo *root = modify->rootResultRelInfo;
-	TupleConversionMap *map = ExecGetChildToRootMap(guard->result);
+	TupleConversionMap *map = ExecGetChildToRootMap(source);
 	ResultRelInfo *destination;
 
 	if (modify->mt_partition_tuple_routing == NULL)
 	{
 		modify->mt_partition_tuple_routing =
-			ExecSetupPartitionTupleRouting(guard->estate, root->ri_RelationDesc);
+			ExecSetupPartitionTupleRouting(estate, root->ri_RelationDesc);
 		modify->mt_root_tuple_slot = table_slot_create(root->ri_RelationDesc, NULL);
 	}
 	MemoryContextSwitchTo(caller);
 	if (map != NULL)
 		row = execute_attr_map_slot(map->attrMap, row, modify->mt_root_tuple_slot);
-	destination =
-		ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, guard->estate);
+	destination = ExecFindPartition(modify, root, modify->mt_partition_tuple_routing, row, estate);
 	if (destination->ri_PartitionTupleSlot != NULL)
 		row = destination->ri_PartitionTupleSlot;
-	return (RowMove){guard->result, destination, row};
+	return (RowMove){source, destination, row};
 }
 
-static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
+void shard_triggers_prepare_move(ModifyTableState *modify, ResultRelInfo *source, Oid table,
+								 TupleTableSlot *row)
 {
-	const char *trigger = find_transition_trigger(guard->modify);
+	const char *trigger = find_transition_trigger(modify);
 
+	if (nodedb_shard_triggers)
+		return;
 	/* Other statements can also have real deletions and insertions. */
-	if (trigger == NULL &&
-		(guard->modify->mt_merge_subcommands & (MERGE_INSERT | MERGE_DELETE)) == 0 &&
-		RelationGetRelid(guard->modify->rootResultRelInfo->ri_RelationDesc) == table)
+	if (trigger == NULL && (modify->mt_merge_subcommands & (MERGE_INSERT | MERGE_DELETE)) == 0 &&
+		RelationGetRelid(modify->rootResultRelInfo->ri_RelationDesc) == table)
 	{
-		RowMove move = predict_move(guard, row);
+		RowMove move = predict_move(modify, source, row);
 
-		silence_triggers(move.source);
-		silence_triggers(move.destination);
-		moved_triggers_expect(guard->modify, move);
+		silence_triggers(move.source, TRIGGER_TYPE_DELETE);
+		silence_triggers(move.destination, TRIGGER_TYPE_INSERT);
+		moved_triggers_expect(modify, move);
 		return;
 	}
 	if (trigger == NULL)
-		trigger = find_affected_trigger(guard->result->ri_TrigDesc);
+		trigger = find_affected_trigger(source->ri_TrigDesc);
+	if (trigger == NULL)
+		return;
 	ereport(ERROR,
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			 errmsg("moving a row of table \"%s\" to another shard fires the wrong triggers",
@@ -313,30 +310,11 @@ static void prepare_move(MoveGuard *guard, Oid table, TupleTableSlot *row)
 			 errhint("To accept that, set nodedb.shard_triggers to on.")));
 }
 
-static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_null)
+static void before_move(void *arg, Oid table, TupleTableSlot *row)
 {
-	MoveGuard *guard = (MoveGuard *) state;
-	Oid table;
+	const UpdatedShard *shard = arg;
 
-	*is_null = false;
-	if (guard->constraint == NULL)
-	{
-		MemoryContext caller = MemoryContextSwitchTo(guard->estate->es_query_cxt);
-		List *bounds = RelationGetPartitionQual(guard->shard);
-
-		guard->outer_bounds = ExecPrepareCheck(list_delete_last(list_copy(bounds)), guard->estate);
-		guard->constraint = ExecPrepareCheck(bounds, guard->estate);
-		MemoryContextSwitchTo(caller);
-	}
-	if (ExecCheck(guard->constraint, context))
-		return BoolGetDatum(true);
-	table = table_of_shard(RelationGetRelid(guard->shard));
-	if (!OidIsValid(table))
-		return BoolGetDatum(false);
-	/* A row that leaves the application's own partition would also move without shards. */
-	if (ExecCheck(guard->outer_bounds, context))
-		prepare_move(guard, table, context->ecxt_scantuple);
-	return BoolGetDatum(false);
+	shard_triggers_prepare_move(shard->modify, shard->result, table, row);
 }
 
 void shard_triggers_guard_moves(PlanState *state)
@@ -349,19 +327,15 @@ void shard_triggers_guard_moves(PlanState *state)
 	for (int i = 0; i < modify->mt_nrels; i++)
 	{
 		ResultRelInfo *result = &modify->resultRelInfo[i];
-		MoveGuard *guard;
+		UpdatedShard *shard;
 
 		if ((find_affected_trigger(result->ri_TrigDesc) == NULL &&
 			 find_transition_trigger(modify) == NULL) ||
 			result == modify->rootResultRelInfo)
 			continue;
-		guard = MemoryContextAlloc(state->state->es_query_cxt, sizeof(MoveGuard));
-		*guard = (MoveGuard){.state = {.type = T_ExprState, .evalfunc = check_row_stays},
-							 .estate = state->state,
-							 .shard = result->ri_RelationDesc,
-							 .modify = modify,
-							 .result = result};
-		result->ri_PartitionCheckExpr = &guard->state;
+		shard = MemoryContextAlloc(state->state->es_query_cxt, sizeof(UpdatedShard));
+		*shard = (UpdatedShard){modify, result};
+		move_guard_install(state->state, result, before_move, shard);
 	}
 }
 

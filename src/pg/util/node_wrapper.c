@@ -50,12 +50,12 @@ NodeWrapper *node_wrapper_add(PlanState *node, NodeWrapperFunction function, voi
 	return wrapper;
 }
 
-bool node_wrapper_exists(const PlanState *node, NodeWrapperFunction function)
+const NodeWrapper *node_wrapper_find(const PlanState *node, NodeWrapperFunction function)
 {
 	for (const NodeWrapper *each = find_outermost(node); each != NULL; each = each->inner)
 		if (each->function == function)
-			return true;
-	return false;
+			return each;
+	return NULL;
 }
 
 TupleTableSlot *node_wrapper_read(const NodeWrapper *wrapper)

@@ -28,7 +28,8 @@ struct NodeWrapper
 
 /* The function supplies the node's rows from now on. The wrapper is freed with the query. */
 extern NodeWrapper *node_wrapper_add(PlanState *node, NodeWrapperFunction function, void *arg);
-extern bool node_wrapper_exists(const PlanState *node, NodeWrapperFunction function);
+/* Returns the node's wrapper with this function, or NULL. */
+extern const NodeWrapper *node_wrapper_find(const PlanState *node, NodeWrapperFunction function);
 /* Returns the next row of the inner wrapper, or else of the node. */
 extern TupleTableSlot *node_wrapper_read(const NodeWrapper *wrapper);
 

@@ -373,7 +373,7 @@ static void watch_plan(PlanState *plan)
 		((ModifyTable *) plan->plan)->onConflictAction == ONCONFLICT_NONE)
 		return;
 	table = insert->rootResultRelInfo->ri_RelationDesc;
-	if (node_wrapper_exists(outerPlanState(plan), next_row) || !may_have_global_keys(table))
+	if (node_wrapper_find(outerPlanState(plan), next_row) != NULL || !may_have_global_keys(table))
 		return;
 	caller = MemoryContextSwitchTo(memory);
 	upsert = palloc0(sizeof(Upsert));

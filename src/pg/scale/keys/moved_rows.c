@@ -137,7 +137,10 @@ static void finish_statement(QueryDesc *query, const ExecutorCall *call)
 
 void moved_rows_executor(QueryDesc *query, const ExecutorCall *call)
 {
-	bool changes_rows = query->operation != CMD_SELECT && query->operation != CMD_INSERT;
+	const Plan *plan = query->plannedstmt->planTree;
+	bool changes_rows = (query->operation != CMD_SELECT && query->operation != CMD_INSERT) ||
+						(IsA(plan, ModifyTable) &&
+						 ((const ModifyTable *) plan)->onConflictAction == ONCONFLICT_UPDATE);
 
 	/* The first row may move only in ExecutorFinish(), by a cascade or a WITH query. */
 	if (call->phase == EXECUTOR_FINISH && (changes_rows || query->plannedstmt->hasModifyingCTE))
