@@ -289,6 +289,21 @@ def another_roles_reindex_fails_without_waiting_for_the_table(c):
 
 
 @test
+def clients_pass_the_sharding_of_a_small_table_that_waits_for_a_long_reader(c):
+    make(c, "CREATE TABLE reported (id int PRIMARY KEY, n int); INSERT INTO reported VALUES (1, 0)")
+    for call in ("create_distributed_table('reported', 'id', 2)",
+                 "change_shard_count('reported', 3, false)", "undistribute_table('reported')"):
+        with Session(c, 2) as reader, Session(c, 1) as session:
+            reader.execute("BEGIN; TABLE reported")
+            await_wait(c, session.start("SELECT nodedb." + call))
+            for node in c:
+                c.execute(node, "SET lock_timeout = '5s'; UPDATE reported SET n = n + 1")
+            reader.execute("COMMIT")
+            equal(session.end(), "ok", call)
+    equal(c.value(3, "SELECT n FROM reported"), "9")
+
+
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")

@@ -117,6 +117,28 @@ static bool is_deadlock(void *arg, const ErrorData *error)
 	return error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
 }
 
+/* ---- long transactions ---- */
+
+static bool lock_politely_and_release(void *relid)
+{
+	(void) table_locks_acquire(*(Oid *) relid, AccessExclusiveLock, TABLE_LOCK_POLITE);
+	return false;
+}
+
+/*
+ * All clients would queue behind an attempt that waits for a dump. If builders have prepared the
+ * table, they have waited for such transactions already, and this lock would cancel their copies.
+ */
+static void await_long_transactions(const Locking *locking, const List *tables)
+{
+	ListCell *cell;
+
+	foreach (cell, ddl_switch_is_prepared() ? NIL : tables)
+		if (ddl_relation_scope(lfirst_oid(cell)) == DDL_CLUSTER &&
+			final_mode(locking, lfirst_oid(cell)) == AccessExclusiveLock)
+			(void) subtransaction_keep_if(lock_politely_and_release, &lfirst_oid(cell));
+}
+
 /* ---- a table without foreign keys ---- */
 
 /* Its shards are locked in the order in which queries lock them, so deadlocks are rare. */
@@ -251,6 +273,7 @@ bool shard_cluster_lock(const DdlCommand *c)
 	{
 		locking.own = ddl_shards_own_tables(relid);
 		locking.excludes_all_readers = ddl_shards_drops_foreign_keys(relid);
+		await_long_transactions(&locking, tables);
 	}
 	if (list_length(tables) > 1)
 	{
