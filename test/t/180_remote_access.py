@@ -99,6 +99,22 @@ def a_transaction_changes_its_own_toasted_values(c):
 
 
 @test
+def a_scan_between_two_toasted_values_does_not_hide_the_second(c):
+    """Reading ahead uses a subtransaction, which advances the branch's command ID."""
+    compare(c, """CREATE TABLE t (id int PRIMARY KEY, v text);
+        ALTER TABLE t ALTER v SET STORAGE EXTERNAL;
+        INSERT INTO t SELECT i, repeat('a', 9000) FROM generate_series(1, 3) i""", """
+        BEGIN;
+        UPDATE t x SET v = v || 'b' RETURNING id, (SELECT sum(length(v)) FROM t WHERE id <> x.id);
+        INSERT INTO t AS x VALUES (1), (2), (3) ON CONFLICT (id) DO UPDATE SET v = x.v || 'c'
+            RETURNING id, (SELECT sum(length(v)) FROM t WHERE id <> x.id);
+        DELETE FROM t WHERE id = 2;
+        UPDATE t SET v = v || 'd' RETURNING id, md5(v);
+        COMMIT;
+    """)
+
+
+@test
 def values_with_local_oids_are_translated(c):
     compare(c, """CREATE TYPE mood AS ENUM ('sad', 'fine', 'glad');
         CREATE TYPE pair AS (m mood, at timestamptz);

@@ -33,12 +33,14 @@ static void serve_analyze(Relation rel, StringInfo request, StringInfo reply)
 	/* Functions in the expressions of indexes and statistics objects may need the search_path. */
 	Rights rights = rights_of_role(GetUserId(), pq_getmsgrawstring(request));
 
+	command_ids_before(branch_request.command);
 	setting_save("default_statistics_target", target);
 	statistics_analyze_locally(rel);
 	rights_back(&rights);
 	CommandCounterIncrement();
 	ask_for_autoanalyze(rel);
 	statistics_export(reply, rel, true);
+	command_ids_after(branch_request.command);
 }
 
 static void serve_copy(Relation rel, StringInfo request, StringInfo reply)

@@ -3,7 +3,8 @@
  *
  * Rows carry the coordinator's command IDs, so that its snapshots see the right ones. A schema
  * change also runs commands in the branch, and may use more IDs than at the coordinator. From then
- * on the coordinator's IDs are shifted.
+ * on the coordinator's IDs are shifted. So are they if a read has advanced the branch's ID, under
+ * which heap stores TOAST values.
  *
  * Invariant: the translation preserves order, and the coordinator's later commands see everything
  * that the branch has done by itself.
@@ -19,7 +20,7 @@ typedef struct Shift
 	CommandId by;
 } Shift;
 
-static List *shifts; /* ascending, in TopTransactionContext */
+static List *shifts; /* later ones take precedence; in TopTransactionContext */
 
 CommandId command_id_here(CommandId coordinator)
 {
@@ -60,19 +61,35 @@ void command_ids_before(CommandId coordinator)
 	}
 }
 
-void command_ids_after(CommandId coordinator)
+static void add_shift(CommandId coordinator, CommandId here)
 {
-	MemoryContext caller;
-	Shift *shift;
+	MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+	Shift *shift = palloc(sizeof(Shift));
 
-	CommandCounterIncrement();
-	if (GetCurrentCommandId(false) <= command_id_here(coordinator))
-		return;
-	caller = MemoryContextSwitchTo(TopTransactionContext);
-	shift = palloc(sizeof(Shift));
-	*shift = (Shift){coordinator, GetCurrentCommandId(false) - coordinator};
+	*shift = (Shift){coordinator, here - coordinator};
 	shifts = lappend(shifts, shift);
 	MemoryContextSwitchTo(caller);
+}
+
+void command_ids_after(CommandId coordinator)
+{
+	CommandCounterIncrement();
+	if (GetCurrentCommandId(false) > command_id_here(coordinator))
+		add_shift(coordinator, GetCurrentCommandId(false));
+}
+
+void command_ids_after_read(CommandId coordinator)
+{
+	CommandId next = coordinator + 1;
+	Shift *last = shifts != NIL ? llast(shifts) : NULL;
+
+	if (GetCurrentCommandId(false) < command_id_here(next))
+		return;
+	/* No row has the next ID yet, so the shift of this command's last read can be replaced. */
+	if (last != NULL && last->from == next)
+		last->by = GetCurrentCommandId(false) + 1 - next;
+	else
+		add_shift(next, GetCurrentCommandId(false) + 1);
 }
 
 void command_ids_forget(void)

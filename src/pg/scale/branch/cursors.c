@@ -3,6 +3,8 @@
  */
 #include "cursors.h"
 
+#include "request.h"
+
 #include "scale/remote/protocol.h"
 #include "session/session.h"
 #include "util/subtransaction.h"
@@ -112,6 +114,7 @@ StringInfo cursors_read_ahead(BranchCursor *cursor, void (*read)(void *arg), voi
 	ReadAhead ahead = {cursor, read, arg};
 
 	(void) subtransaction_try(read_as_cursor, keep_error, &ahead);
+	command_ids_after_read(branch_request.command);
 	return ahead.error;
 }
 

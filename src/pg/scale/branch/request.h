@@ -32,6 +32,8 @@ extern CommandId command_id_there(CommandId here);
 /* Bracket a handler that runs commands of its own, at this command ID of the coordinator. */
 extern void command_ids_before(CommandId coordinator);
 extern void command_ids_after(CommandId coordinator);
+/* After a read that may have advanced the command ID. The running command keeps its translation. */
+extern void command_ids_after_read(CommandId coordinator);
 extern void command_ids_forget(void);
 
 /* ---- storage.c ---- */

@@ -189,7 +189,7 @@ static void run_handler(void *arg)
 {
 	const Exchange *exchange = arg;
 	RemoteService service = branch_request.service;
-	bool runs_commands = service == REMOTE_SERVICE_SCHEMA || service == REMOTE_SERVICE_MAINTENANCE;
+	bool runs_commands = service == REMOTE_SERVICE_SCHEMA;
 	Rights rights;
 
 	if (service >= REMOTE_SERVICES || handlers[service] == NULL)
