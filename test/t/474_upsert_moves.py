@@ -39,6 +39,7 @@ def schema(c, name, tables, *sharded_tables):
     def compare(*statements):
         for sql in (*statements, *(f"TABLE {table} ORDER BY 1, 2" for table in sharded_tables)):
             equal(outcome(sharded, sql), outcome(plain, sql), sql)
+        equal([notice for notice in sharded.notices if "not closed" in notice], [])
 
     with c.connect(1) as sharded, c.connect(1, database=untidy.DATABASE) as plain:
         for session in sharded, plain:
@@ -145,6 +146,7 @@ def a_row_cannot_leave_the_applications_partition(c):
             PARTITION BY LIST (month);
         CREATE TABLE january PARTITION OF event FOR VALUES IN (1);
         CREATE TABLE february PARTITION OF event FOR VALUES IN (2);
+        CREATE TABLE remark (id int, month int, FOREIGN KEY (id, month) REFERENCES event);
         INSERT INTO event SELECT i, i, 1 FROM generate_series(1, 9) i"""
     upsert = ("INSERT INTO event SELECT i + 1, i, 1 FROM generate_series(1, 12) i"
               " ON CONFLICT (id, month) DO UPDATE SET t = excluded.t")

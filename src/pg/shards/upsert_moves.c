@@ -17,6 +17,7 @@
 #include "shard_tree.h"
 #include "util/node_wrapper.h"
 
+#include "access/table.h"
 #include "executor/execPartition.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/lsyscache.h"
@@ -136,14 +137,29 @@ static void watch_plan(PlanState *state)
 	(void) node_wrapper_add(state, next_result, upsert);
 }
 
+/* PostgreSQL opens these to check foreign keys, but closes only those of planned targets. */
+static void close_ancestors(ResultRelInfo *shard)
+{
+	ListCell *cell;
+
+	foreach (cell, shard->ri_ancestorResultRels)
+		if (lfirst_node(ResultRelInfo, cell)->ri_RangeTableIndex == 0)
+			table_close(lfirst_node(ResultRelInfo, cell)->ri_RelationDesc, NoLock);
+	shard->ri_ancestorResultRels = NIL;
+}
+
 static void end_plan(PlanState *state)
 {
 	const NodeWrapper *wrapper =
 		is_routed_upsert(state) ? node_wrapper_find(state, next_result) : NULL;
 	const Upsert *upsert = wrapper != NULL ? wrapper->arg : NULL;
+	ListCell *cell;
 
-	if (upsert != NULL && upsert->other.routing != NULL)
-		ExecCleanupTupleRouting(upsert->modify, upsert->other.routing);
+	if (upsert == NULL || upsert->other.routing == NULL)
+		return;
+	foreach (cell, state->state->es_tuple_routing_result_relations)
+		close_ancestors(lfirst(cell));
+	ExecCleanupTupleRouting(upsert->modify, upsert->other.routing);
 }
 
 void upsert_moves_executor(QueryDesc *query, const ExecutorCall *call)
