@@ -700,17 +700,21 @@ def schema_change_in_the_middle(c):
 
 @test
 def a_ready_builder_notices_a_change_that_has_not_waited_for_it(c):
-	"""Without the cluster's locks, nothing tells the other nodes' builders of the change."""
+	"""The builders have released their locks for the command. Without the cluster's locks, nothing tells them of the change that passes it."""
 	make(c, "CREATE TABLE unlocked (id int PRIMARY KEY, n int)", "INSERT INTO unlocked SELECT g, g FROM generate_series(1, 1000) g")
 	changes = ("ALTER TABLE unlocked ADD later int DEFAULT 7", "ALTER TABLE unlocked DROP n, ADD n int DEFAULT 8", "ALTER TABLE unlocked ALTER later TYPE bigint")
 	for command, change in zip(sharding_commands("unlocked"), changes):
 		with Session(c, 1, "SET nodedb.stop_at = 'shards-ready'") as session, Session(c, 1, "SET nodedb.debug_skip_locks = 100") as other:
 			session.start(command)
 			stopped(c, 1, "shards-ready", session.pid)
+			other.execute("BEGIN; SELECT FROM unlocked")
+			release(c, 1, "shards-ready")
+			for i in 2, 3:
+				await_lock(c, i, "relation = 'unlocked'::regclass AND mode = 'AccessExclusiveLock' AND granted")
 			other.execute(change)
 			other.execute("INSERT INTO unlocked (id) SELECT max(id) + 1 FROM unlocked")
 			rows = other.execute("TABLE unlocked ORDER BY id")
-			release(c, 1, "shards-ready")
+			other.execute("COMMIT")
 			equal(session.end(), "ok", command)
 		for i in c:
 			equal(c.execute(i, "TABLE unlocked ORDER BY id"), rows, change)

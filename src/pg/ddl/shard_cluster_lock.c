@@ -12,7 +12,7 @@
  * 1. While it excludes readers, the command is the victim of every deadlock, and only retries.
  * 2. If its transaction blocks the writers of a table already, the command waits without giving way,
  *    and does not exclude readers.
- * 3. Nor does it exclude them while a member runs 0.6, whose builders keep their locks, or in a
+ * 3. Nor does it exclude them while a member runs 0.6, whose builders would not release their locks, or in a
  *    transaction block, which can last long after the command.
  */
 #include "shard_cluster_lock.h"

@@ -67,6 +67,19 @@ bool lock_upgrade_is_announced(Oid relid)
 	return false;
 }
 
+bool lock_upgrade_excludes_readers(const char *schema, const char *table)
+{
+	SharedVisit visit;
+
+	for (uint32 i = 0; i < pg_atomic_read_u32(&lock_shared->visit_end); i++)
+		if (lock_shared_visit(i, &visit) && visit.note.upgrades && visit.state != VISIT_LEFT &&
+			visit.spec.mode == KEY_REL_ACCESS_EXCLUSIVE &&
+			visit.note.database == databases_current_id() &&
+			strcmp(visit.note.schema, schema) == 0 && strcmp(visit.note.name, table) == 0)
+			return true;
+	return false;
+}
+
 /* ---- choosing victims ---- */
 
 /* Returns 0 if the process is not waiting for a lock. */

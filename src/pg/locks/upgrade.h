@@ -28,6 +28,8 @@ extern void lock_upgrade_fail_waiters(Oid relid, LOCKMODE mode);
 
 /* Whether a command of any node has locked the table, and is going to strengthen that lock. */
 extern bool lock_upgrade_is_announced(Oid relid);
+/* Whether such a command has asked for the table in ACCESS EXCLUSIVE mode instead. */
+extern bool lock_upgrade_excludes_readers(const char *schema, const char *table);
 
 /* For the error hook: turns the 40P01 of such a victim into 40001. */
 extern void lock_upgrade_explain(ErrorData *edata);

@@ -14,6 +14,7 @@
 #include "shards.h"
 #include "online.h"
 #include "queue.h"
+#include "locks/upgrade.h"
 #include "locks/waiting.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/move_state.h"
@@ -55,6 +56,7 @@
 #define SHORT_PASS_MS 100
 #define WRITE_BACK_AFTER "256kB"
 #define POLL_MS 50
+#define READY_POLL_MS 10		/* clients queue behind the switch until the builder notices it */
 
 /* ---- shared state ---- */
 
@@ -181,6 +183,12 @@ drop_leftovers(void)
 
 /* ---- the switch ---- */
 
+bool
+ddl_shards_switch_waits(void)
+{
+	return ddl_shards_are_prepared() && lock_upgrade_excludes_readers(shards_shared->job.schema, shards_shared->job.table);
+}
+
 /* Is somebody there who asks for the table's lock, or has it? */
 static bool
 switcher_is_there(TransactionId *xid)
@@ -227,6 +235,7 @@ hand_over(ShardsCopy *c)
 {
 	TransactionId xid;
 
+	ddl_shards_copy_unlock(c);
 	ddl_shards_set_phase(SHARDS_YIELDED);
 	wake_switcher();
 	do
@@ -303,20 +312,20 @@ follow(ShardsCopy *c)
 	}
 	XLogFlush(GetXLogWriteRecPtr());
 	report_blocker(c, &blocked_since);
-	ddl_shards_copy_unlock(c);
 	ddl_shards_set_phase(SHARDS_READY);
 	while (!switcher_is_there(&xid))
 	{
 		check_wanted();
-		if (due <= GetCurrentTimestamp() && ddl_shards_copy_try_lock(c))
+		if (ddl_shards_switch_waits())
+			ddl_shards_copy_unlock(c);
+		else if (ddl_shards_copy_try_lock(c) && due <= GetCurrentTimestamp())
 		{
 			/* A pause after a long pass would make the next one longer, and that may be the last. */
 			if (run_short_pass(c))
 				due = TimestampTzPlusMilliseconds(GetCurrentTimestamp(), PASS_EVERY_MS);
 			report_blocker(c, &blocked_since);
-			ddl_shards_copy_unlock(c);
 		}
-		sleep_ms(POLL_MS);
+		sleep_ms(READY_POLL_MS);
 	}
 }
 

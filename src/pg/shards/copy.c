@@ -141,7 +141,6 @@ struct ShardsCopy
 	MemoryContext row_cx;
 	BufferAccessStrategy strategy;
 	bool		locked;
-	bool		was_unlocked;	/* from then on, it has the locks only for one pass at a time */
 	TimestampTz looked;			/* whether somebody waits for our lock */
 	PGAlignedBlock page;
 };
@@ -954,18 +953,20 @@ ddl_shards_copy_give_way(ShardsCopy *c)
 	MemoryContext caller;
 	LockData   *locks;
 	bool		blocks = false;
+	bool		is_switching;
 
 	if (!c->locked || !TimestampDifferenceExceeds(c->looked, GetCurrentTimestamp(), GIVE_WAY_MS))
 		return;
 	c->looked = GetCurrentTimestamp();
 	caller = MemoryContextSwitchTo(c->row_cx);
 	locks = GetLockStatusData();
+	is_switching = ddl_shards_switch_waits();
 
 	for (int i = 0; i < locks->nelements; i++)
 	{
 		const LockInstanceData *l = &locks->locks[i];
 
-		blocks |= !c->was_unlocked && l->waitLockMode == AccessExclusiveLock && l->locktag.locktag_type == LOCKTAG_RELATION && l->locktag.locktag_field1 == MyDatabaseId &&
+		blocks |= !is_switching && l->waitLockMode == AccessExclusiveLock && l->locktag.locktag_type == LOCKTAG_RELATION && l->locktag.locktag_field1 == MyDatabaseId &&
 			is_ours(c, l->locktag.locktag_field2);
 		blocks |= l->waitLockMode != NoLock && l->locktag.locktag_type == LOCKTAG_VIRTUALTRANSACTION &&
 			l->locktag.locktag_field1 == pg_vxid_backend(MyProc) && move_is_blocked_by_self();
@@ -989,14 +990,16 @@ unlock_sources(const ShardsCopy *c, int count)
 void
 ddl_shards_copy_unlock(ShardsCopy *c)
 {
-	unlock_sources(c, c->n_sources);
+	if (c->locked)
+		unlock_sources(c, c->n_sources);
 	c->locked = false;
-	c->was_unlocked = true;
 }
 
 bool
 ddl_shards_copy_try_lock(ShardsCopy *c)
 {
+	if (c->locked)
+		return true;
 	if (!ConditionalLockRelationOid(c->relid, AccessShareLock))
 		return false;
 	for (int i = 0; i < c->n_sources; i++)

@@ -9,7 +9,7 @@
  * Phases (who moves them):
  *   IDLE -> STARTING              lease worker, which then starts the process
  *   STARTING -> COPYING -> INDEXING -> FOLLOWING -> READY    builder; of an array SORTING, which reads the rows, comes before COPYING
- *   READY -> YIELDED              builder, asked by a switcher: it has ended its pass, and does not look at the table
+ *   READY -> YIELDED              builder, asked by a switcher: it has let go of its lock, and does not look at the table
  *   YIELDED -> DONE               builder, told that the switcher has the lock: the last changes are copied, its transaction is committed
  *   any -> FAILED                 builder: it has rolled back, and will not try again for this session
  *   any but DONE, FAILED -> IDLE  builder, when it ends; it is started again while the session waits
@@ -22,8 +22,8 @@
  *    alone in its transaction and it is its turn (apply_alone), so that it is not begun again behind the builder's commit. A bulk applier takes it while it prepares the schema change,
  *    because the last pass grows with the table and must not delay other commits. All others, and a preparation that starts again, copy the rows under the lock.
  * 3. Whether a node takes what it has prepared or copies under the lock, the same rows end in the same tables. No node needs another's copy.
- * 4. The builder holds ACCESS SHARE on the table and its local shards until it is ready, and gives up its copy for any session that waits for a conflicting lock.
- * 5. A ready builder holds those locks only during a pass, so that the session can lock the table on all nodes. Each such pass first checks that the shards, columns and files are unchanged.
+ * 4. The builder holds ACCESS SHARE on the table and its local shards until it yields, and gives up its copy for any session that waits for a conflicting lock.
+ * 5. A ready builder instead releases those locks while a sharding asks for the table. Before its next pass, it checks that the shards, columns and files are unchanged.
  */
 #ifndef NODEDB_DDL_SHARDS_ONLINE_H
 #define NODEDB_DDL_SHARDS_ONLINE_H
@@ -108,6 +108,8 @@ extern void ddl_shards_shmem_init(void *at, bool found);
 extern void ddl_shards_adopt_session(const ShardsJob *job);
 /* The phase, and a word to the lease worker, which tells the other nodes. */
 extern void ddl_shards_set_phase(ShardsPhase phase);
+/* For the builder: it is ready, and a sharding waits for the table or has locked it (invariant 5). */
+extern bool ddl_shards_switch_waits(void);
 /* Of a builder's table, and of its index that stands for one of the table's. */
 extern char *ddl_shards_hidden_name(int shard, Oid index);
 
@@ -149,7 +151,7 @@ extern void ddl_shards_copy_index(ShardsCopy *c);
 /* ereports when somebody waits for a lock that ours stands in the way of; looks twice a second. */
 extern void ddl_shards_copy_give_way(ShardsCopy *c);
 extern void ddl_shards_copy_unlock(ShardsCopy *c);
-/* Takes the locks again and calls ddl_shards_copy_check(). Returns false instead of waiting. */
+/* If the locks were released, takes them again and calls ddl_shards_copy_check(). Returns false instead of waiting. */
 extern bool ddl_shards_copy_try_lock(ShardsCopy *c);
 /* Raises an error if the table's shards, columns or files are not those that were copied. */
 extern void ddl_shards_copy_check(ShardsCopy *c);

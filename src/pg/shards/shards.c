@@ -422,12 +422,13 @@ ddl_shards_check(Sharding *p)
 					 errmsg("there is no data group %u in this cluster", p->groups[i]),
 					 errhint("See nodedb.groups.")));
 	check_key(p);
+	/* An index that is still being built is not valid either, but should not be dropped. */
+	if (!apply_active)
+		session_internal(check_builds, p);
 	check_indexes(p);
 	check_constraints(p);
 	check_triggers(p);
 	check_system_columns(p);
-	if (!apply_active)
-		session_internal(check_builds, p);
 	check_names(p);
 }
 
