@@ -304,6 +304,27 @@ def clients_pass_the_sharding_of_a_small_table_that_waits_for_a_long_reader(c):
 
 
 @test
+def a_long_reader_that_begins_during_that_wait_fails_no_writer(c):
+    """It reads a table that the command has waited for already, and outlasts many attempts."""
+    create(c, "first_read")
+    create(c, "then_read", "n int REFERENCES first_read")
+    wait = ("SELECT 1 FROM pg_locks WHERE NOT granted AND relation = $1::regclass"
+            " AND mode = 'AccessExclusiveLock'")
+    with Session(c, 2) as first, Session(c, 2) as second, \
+            Session(c, 1, "SET deadlock_timeout = '20ms'") as session:
+        first.execute("BEGIN; TABLE first_read")
+        session.start("SELECT nodedb.change_shard_count('first_read', 2, false)")
+        poll("the wait for the first reader", lambda: local(c, 2, wait, "first_read"), SECONDS, 0.01)
+        second.execute("BEGIN; TABLE then_read")
+        first.execute("COMMIT")
+        for _ in range(10):
+            second.execute("SELECT pg_sleep(0.3)")
+            c.execute(3, "SET lock_timeout = '5s'; UPDATE first_read SET n = 1 WHERE id = 1")
+        second.execute("COMMIT")
+        equal(session.end(), "ok")
+
+
+@test
 def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
     make(c, "CREATE TYPE mood AS ENUM ('low'); CREATE DOMAIN amount AS int")
     keys = create(c, "used", "n amount, m mood")

@@ -142,8 +142,9 @@ static void await_long_transactions(const Locking *locking, const List *tables)
 /* ---- a table without foreign keys ---- */
 
 /* Its shards are locked in the order in which queries lock them, so deadlocks are rare. */
-static void lock_single_table(Locking *locking)
+static void lock_single_table(Locking *locking, const List *tables)
 {
+	await_long_transactions(locking, tables);
 	for (int round = 0; locking->excludes_readers && round < READER_ROUNDS; round++)
 		if (subtransaction_try(lock_in_order, is_deadlock, locking))
 			return;
@@ -217,8 +218,13 @@ static void lock_in_rounds(Locking *locking)
 {
 	for (; locking->excludes_readers && locking->failed_rounds < READER_ROUNDS;
 		 locking->failed_rounds++)
+	{
+		/* Only the session's own timeout limits this wait. */
+		lock_attempts_limit(&locking->attempts, locking->attempts.timeout_ms);
+		await_long_transactions(locking, locking->first);
 		if (try_round(locking))
 			return;
+	}
 	locking->excludes_readers = false;
 	for (locking->failed_rounds = 0; !try_round(locking); locking->failed_rounds++)
 	{
@@ -273,7 +279,6 @@ bool shard_cluster_lock(const DdlCommand *c)
 	{
 		locking.own = ddl_shards_own_tables(relid);
 		locking.excludes_all_readers = ddl_shards_drops_foreign_keys(relid);
-		await_long_transactions(&locking, tables);
 	}
 	if (list_length(tables) > 1)
 	{
@@ -281,6 +286,6 @@ bool shard_cluster_lock(const DdlCommand *c)
 		lock_several_tables(&locking, tables);
 	}
 	else
-		lock_single_table(&locking);
+		lock_single_table(&locking, tables);
 	return locking.any;
 }
