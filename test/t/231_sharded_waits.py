@@ -314,7 +314,7 @@ def a_long_reader_that_begins_during_that_wait_fails_no_writer(c):
             Session(c, 1, "SET deadlock_timeout = '20ms'") as session:
         first.execute("BEGIN; TABLE first_read")
         session.start("SELECT nodedb.change_shard_count('first_read', 2, false)")
-        poll("the wait for the first reader", lambda: local(c, 2, wait, "first_read"), SECONDS, 0.01)
+        poll("the first wait", lambda: local(c, 2, wait, "first_read"), SECONDS, 0.01)
         second.execute("BEGIN; TABLE then_read")
         first.execute("COMMIT")
         for _ in range(10):
