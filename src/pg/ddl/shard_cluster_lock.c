@@ -12,8 +12,8 @@
  * 1. While it excludes readers, the command is the victim of every deadlock, and only retries.
  * 2. If its transaction blocks the writers of a table already, the command waits without giving way,
  *    and does not exclude readers.
- * 3. Nor does it exclude them while a member runs 0.6, whose builders would not release their locks, or in a
- *    transaction block, which can last long after the command.
+ * 3. It also admits readers in a transaction block, which can last long after the command, and
+ *    while a member runs 0.6, whose builders would not release their locks.
  */
 #include "shard_cluster_lock.h"
 
@@ -35,7 +35,7 @@ typedef struct Locking
 	const DdlCommand *command;
 	List *first; /* the table and the connected ones, which are locked before their children */
 	LOCKMODE first_mode;
-	List *own; /* the tables whose readers are excluded even before the others' */
+	List *own; /* the table, its shards and its ancestors */
 	bool excludes_readers;
 	bool excludes_all_readers; /* of the connected tables too */
 	LockAttempts attempts;
@@ -213,7 +213,7 @@ static bool try_round(Locking *locking)
 		   try_to_lock_all(locking, ShareRowExclusiveLock);
 }
 
-/* An attempt at first ends before a cycle would be checked. */
+/* The first attempts time out before deadlock_timeout, so no client becomes a deadlock's victim. */
 static void lock_in_rounds(Locking *locking)
 {
 	for (; locking->excludes_readers && locking->failed_rounds < READER_ROUNDS;

@@ -827,8 +827,8 @@ shard(text *table, char *column, ArrayType *groups, int modulus)
 	if (modulus != 0 && (modulus > p.n_shards || modulus <= p.n_shards / 2))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("modulus %d does not fit %d shards", modulus, p.n_shards)));
 	p.relid = RangeVarGetRelidExtended(name, NoLock, 0, RangeVarCallbackOwnsRelation, NULL);
-	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
 	STOP_EVENT("shards-cluster-locked");
+	/* The origin keeps the new shards until it commits, so a branch needs only the catalogs. */
 	prepared = !ddl_in_branch && ddl_shards_yield(&p);
 	ddl_shards_lock(p.relid);
 	p.relid = RangeVarGetRelidExtended(name, AccessExclusiveLock, 0, RangeVarCallbackOwnsRelation, NULL);

@@ -23,42 +23,40 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 
-/* The fields of ModifyTableState that differ between the two statements. */
-typedef struct Role
+/* The fields of ModifyTableState that differ between the INSERT and an UPDATE. */
+typedef struct NodeFields
 {
 	Plan *plan;
 	CmdType operation;
 	struct TransitionCaptureState *capture;
 	PartitionTupleRouting *routing;
-} Role;
+} NodeFields;
 
 typedef struct Upsert
 {
 	ModifyTableState *modify;
 	ResultRelInfo *shard; /* of the current row */
 	ModifyTable plain_plan;
-	Role other; /* the one that the node does not have now */
-	bool is_disguised;
+	NodeFields other; /* the values that the node does not have now */
 } Upsert;
 
-static void exchange_roles(Upsert *upsert)
+static void swap_fields(Upsert *upsert)
 {
 	ModifyTableState *modify = upsert->modify;
-	Role role = upsert->other;
+	NodeFields fields = upsert->other;
 
-	upsert->other = (Role){modify->ps.plan, modify->operation, modify->mt_transition_capture,
-						   modify->mt_partition_tuple_routing};
-	modify->ps.plan = role.plan;
-	modify->operation = role.operation;
-	modify->mt_transition_capture = role.capture;
-	modify->mt_partition_tuple_routing = role.routing;
-	upsert->is_disguised = !upsert->is_disguised;
+	upsert->other = (NodeFields){modify->ps.plan, modify->operation, modify->mt_transition_capture,
+								 modify->mt_partition_tuple_routing};
+	modify->ps.plan = fields.plan;
+	modify->operation = fields.operation;
+	modify->mt_transition_capture = fields.capture;
+	modify->mt_partition_tuple_routing = fields.routing;
 }
 
 static void end_disguise(Upsert *upsert)
 {
-	if (upsert->is_disguised)
-		exchange_roles(upsert);
+	if (upsert->modify->operation == CMD_UPDATE)
+		swap_fields(upsert);
 }
 
 static bool reads_xmax(Node *node, void *unused)
@@ -82,7 +80,7 @@ static void begin_move(void *arg, Oid table, TupleTableSlot *row)
 						errdetail("It would be 0, as if ON CONFLICT had inserted the row."),
 						errhint("Change the distribution column with UPDATE.")));
 	insert_batch_stop(); /* its searches ahead have not seen this row in its new shard */
-	exchange_roles(upsert);
+	swap_fields(upsert);
 	shard_triggers_prepare_move(upsert->modify, upsert->shard, table, row);
 }
 

@@ -3,8 +3,8 @@
  *
  * Rows carry the coordinator's command IDs, so that its snapshots see the right ones. A schema
  * change also runs commands in the branch, and may use more IDs than at the coordinator. From then
- * on the coordinator's IDs are shifted. So are they if a read has advanced the branch's ID, under
- * which heap stores TOAST values.
+ * on the coordinator's IDs are shifted. A read can advance the branch's ID too. That also needs a
+ * shift, because heap stores TOAST values under the branch's ID.
  *
  * Invariant: the translation preserves order, and the coordinator's later commands see everything
  * that the branch has done by itself.
