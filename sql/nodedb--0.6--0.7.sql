@@ -642,6 +642,9 @@ WITH foreign_keys AS MATERIALIZED (
 			FROM pg_index JOIN pg_class i ON i.oid = indexrelid
 			WHERE indrelid = c.oid AND indisunique AND a.attnum <> ALL (indkey[0:indnkeyatts - 1])
 		   ) AS global_keys,
+		   (SELECT string_agg(quote_ident(conname), ', ' ORDER BY conname) FROM pg_constraint
+			WHERE (conrelid, contype, conparentid) = (c.oid, 'f', 0) AND a.attnum <> ALL (conkey)
+		   ) AS other_foreign_keys,
 		   (SELECT max(null_frac) FROM pg_stats s
 			WHERE (schemaname, tablename, s.attname) = (nspname, c.relname, a.attname)) AS nulls
 	FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
@@ -695,7 +698,8 @@ WITH foreign_keys AS MATERIALIZED (
 		   || CASE WHEN EXISTS (SELECT FROM sharded o WHERE o.anchor <> s.anchor)
 				   THEN format(' Only tables with the same type (%s) and collation are colocated.',
 							   atttypid::regtype) ELSE '' END
-		   || coalesce(' Checked across shards: ' || global_keys || '.', ''),
+		   || coalesce(' Checked across shards: ' || global_keys || '.', '')
+		   || coalesce(' Deleting a referenced row searches all shards: ' || other_foreign_keys || '.', ''),
 		   CASE WHEN NOT is_sharded THEN
 				format('SELECT nodedb.create_distributed_table(%L, %L%s%s)', name, key,
 					   ', shards => ' || shards,

@@ -35,7 +35,8 @@ PLAN = [
     ("currency", "reference", "public.invoice references it"),
     ("tenant", "shard", "Its column id is what tenant_id references"),
     ('"o\'Dd;"', "shard", "It has tenant_id"),
-    ("invoice", "shard", "Checked across shards: invoice_pkey"),
+    ("invoice", "shard", "Checked across shards: invoice_pkey. Deleting a referenced row searches"
+     " all shards: invoice_avatar_fkey, invoice_code_fkey."),
     ("visit", "shard", "It has tenant_id"),
     ("avatar", "keep", "It references a sharded table"),
     ("derived", "keep", "is a generated column"),
