@@ -22,6 +22,7 @@
 #include "capture/peer_names.h"
 #include "hooks.h"
 #include "scale/remote/protocol.h"
+#include "scale/remote/shard_scans.h"
 #include "scale/remote/storage.h"
 #include "state/replica/row_storage.h"
 #include "shmem.h"
@@ -304,6 +305,7 @@ void pushdown_executor_start(QueryDesc *query, const ExecutorCall *call)
 		return;
 	caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
 	(void) add_scans(query->planstate, NULL);
+	shard_scans_watch(query->planstate);
 	MemoryContextSwitchTo(caller);
 }
 

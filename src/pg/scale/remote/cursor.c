@@ -168,6 +168,23 @@ static void take_batch(Cursor *cursor, StringInfo reply)
 	remote_count_rows(cursor->count);
 }
 
+static void complete_first_request(Cursor *cursor, Request *request, Snapshot snapshot)
+{
+	limit_batch(cursor, FIRST_BATCH_ROWS, 0);
+	request_put_snapshot(request, snapshot);
+	pq_sendbyte(&request->bytes, ScanDirectionIsBackward(cursor->direction));
+	pq_sendint32(&request->bytes, cursor->limit);
+}
+
+static void take_first_batch(Cursor *cursor, Request *request, StringInfo reply)
+{
+	if (cursor->pin.group == 0)
+		remote_pin(&cursor->pin, request->group);
+	cursor->number = (int) pq_getmsgint(reply, 4);
+	remote_set_pin_loose(&cursor->pin, cursor->number == 0);
+	take_batch(cursor, reply);
+}
+
 void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirection direction)
 {
 	StringInfo reply;
@@ -176,19 +193,35 @@ void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot, ScanDirec
 	cursor->started = true;
 	if (request == NULL)
 		return;
-	limit_batch(cursor, FIRST_BATCH_ROWS, 0);
-	request_put_snapshot(request, snapshot);
-	pq_sendbyte(&request->bytes, ScanDirectionIsBackward(direction));
-	pq_sendint32(&request->bytes, cursor->limit);
+	complete_first_request(cursor, request, snapshot);
 	remote_set_only_request(request->is_only && !cursor->for_change);
 	reply = request_send(request, false);
 	remote_set_only_request(false);
-	if (cursor->pin.group == 0)
-		remote_pin(&cursor->pin, request->group);
-	cursor->number = (int) pq_getmsgint(reply, 4);
-	remote_set_pin_loose(&cursor->pin, cursor->number == 0);
-	take_batch(cursor, reply);
+	take_first_batch(cursor, request, reply);
 	request_end(request);
+}
+
+void cursor_start_many(const List *starts)
+{
+	RemoteCall *calls = palloc(list_length(starts) * sizeof(RemoteCall));
+	ListCell *cell;
+
+	foreach (cell, starts)
+	{
+		ScanStart *start = lfirst(cell);
+
+		cursor_start(start->cursor, NULL, NULL, start->direction);
+		complete_first_request(start->cursor, &start->request, start->snapshot);
+		calls[foreach_current_index(cell)] = request_as_call(&start->request);
+	}
+	remote_call_many(REMOTE_SERVICE_STORAGE, calls, list_length(starts));
+	foreach (cell, starts)
+	{
+		ScanStart *start = lfirst(cell);
+
+		take_first_batch(start->cursor, &start->request, calls[foreach_current_index(cell)].reply);
+		request_end(&start->request);
+	}
 }
 
 void cursor_start_known(Cursor *cursor, HeapTuple row)

@@ -129,9 +129,20 @@ static bool is_only_scan(IndexScanDesc scan, const RemoteFetch *fetch)
 		   scan->indexRelation->rd_rel->relam == BTREE_AM_OID;
 }
 
+static void begin_request(Request *request, IndexScanDesc scan, RemoteFetch *fetch)
+{
+	const StringInfoData *filter = request_find_filter(scan);
+
+	request_begin(request, STORAGE_INDEX_SCAN, scan->heapRelation);
+	protocol_put_string(&request->bytes,
+						index_limits_name(scan->heapRelation, scan->indexRelation));
+	put_conditions(&request->bytes, scan, fetch);
+	/* The filter must not see a row that one of the missing conditions excludes. */
+	request_put_filter(request, fetch->lacks_keys ? NULL : filter);
+}
+
 static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection direction)
 {
-	const StringInfoData *filter;
 	Request request;
 
 	/* The planner looks for the ends of an index under this snapshot, and can do without them. */
@@ -140,14 +151,24 @@ static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection dir
 		cursor_start(fetch->cursor, NULL, NULL, direction);
 		return;
 	}
-	filter = request_find_filter(scan);
-	request_begin(&request, STORAGE_INDEX_SCAN, scan->heapRelation);
-	protocol_put_string(&request.bytes, index_limits_name(scan->heapRelation, scan->indexRelation));
-	put_conditions(&request.bytes, scan, fetch);
-	/* The filter must not see a row that one of the missing conditions excludes. */
-	request_put_filter(&request, fetch->lacks_keys ? NULL : filter);
+	begin_request(&request, scan, fetch);
 	request.is_only = is_only_scan(scan, fetch);
 	cursor_start(fetch->cursor, &request, scan->xs_snapshot, direction);
+}
+
+ScanStart *index_scan_describe_start(IndexScanDesc scan, ScanDirection direction)
+{
+	RemoteFetch *fetch = fetch_of(scan);
+	ScanStart *start;
+
+	if (fetch == NULL || fetch->empty || cursor_is_started(fetch->cursor))
+		return NULL;
+	start = palloc(sizeof(ScanStart));
+	*start =
+		(ScanStart){.cursor = fetch->cursor, .snapshot = scan->xs_snapshot, .direction = direction};
+	begin_request(&start->request, scan, fetch);
+	MemoryContextSwitchTo(start->request.caller);
+	return start;
 }
 
 /* An index-only scan is planned only if it needs no column, as for count(*). */

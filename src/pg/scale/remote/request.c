@@ -84,11 +84,22 @@ static int table_lock_flag(Relation rel)
 	return CheckRelationLockedByMe(rel, RowShareLock, false) ? STORAGE_ROW_SHARE : 0;
 }
 
+static void add_table_lock_flag(Request *request)
+{
+	request->bytes.data[0] = (char) (request->bytes.data[0] | table_lock_flag(request->rel));
+}
+
 StringInfo request_send(Request *request, bool changes)
 {
 	request->is_unrecorded = request->bytes.data[0] >= STORAGE_INSERT;
-	request->bytes.data[0] = (char) (request->bytes.data[0] | table_lock_flag(request->rel));
+	add_table_lock_flag(request);
 	return remote_call(request->group, REMOTE_SERVICE_STORAGE, &request->bytes, changes);
+}
+
+RemoteCall request_as_call(Request *request)
+{
+	add_table_lock_flag(request);
+	return (RemoteCall){.group = request->group, .request = &request->bytes};
 }
 
 void request_end(Request *request)

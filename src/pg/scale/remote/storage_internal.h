@@ -11,6 +11,8 @@
 #include "row_codec.h"
 #include "storage.h"
 
+#include "access/genam.h"
+
 /* ---- request.c ---- */
 
 /* One request about a table. Its memory context is current until request_end(). */
@@ -32,6 +34,8 @@ extern void request_put_snapshot(Request *request, Snapshot snapshot);
 extern const StringInfoData *request_find_filter(const void *descriptor);
 extern void request_put_filter(Request *request, const StringInfoData *filter);
 extern StringInfo request_send(Request *request, bool changes);
+/* A request that changes nothing, for remote_call_many(). */
+extern RemoteCall request_as_call(Request *request);
 extern void request_end(Request *request);
 
 extern TransactionId reply_get_xid(StringInfo reply);
@@ -77,6 +81,18 @@ extern bool cursor_is_started(const Cursor *cursor);
 /* Send a request that describes a scan, and end it. NULL starts a scan without rows. */
 extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
 						 ScanDirection direction);
+
+/* The arguments of cursor_start(). The request's memory context is not current. */
+typedef struct ScanStart
+{
+	Cursor *cursor;
+	Request request;
+	Snapshot snapshot;
+	ScanDirection direction;
+} ScanStart;
+
+/* Start a list of these, with one message to each branch. */
+extern void cursor_start_many(const List *starts);
 /* Start a scan whose result is known to be this row, or none. */
 extern void cursor_start_known(Cursor *cursor, HeapTuple row);
 /* Like cursor_reset(), but keeps the rows if they are all here. */
@@ -92,6 +108,10 @@ extern void table_scan_install(TableAmRoutine *routine);
 extern void index_scan_install(TableAmRoutine *routine);
 extern void modify_install(TableAmRoutine *routine);
 extern void planner_install(TableAmRoutine *routine);
+
+/* What the scan's first row would send. These return NULL if it needs no request. */
+extern ScanStart *table_scan_describe_start(TableScanDesc scan);
+extern ScanStart *index_scan_describe_start(IndexScanDesc scan, ScanDirection direction);
 
 /* Redirect the callbacks of the table's indexes. This lasts while an index stays open. */
 extern void index_proxies_install(Relation rel);

@@ -85,6 +85,32 @@ static void scan_set_range(TableScanDesc base, ItemPointer first, ItemPointer la
 	scan->last = *last;
 }
 
+static void begin_request(Request *request, RemoteScan *scan)
+{
+	const StringInfoData *filter = request_find_filter(&scan->base);
+
+	request_begin(request, STORAGE_SCAN, scan->base.rs_rd);
+	pq_sendbyte(&request->bytes, scan->has_range);
+	protocol_put_tid(&request->bytes, &scan->first);
+	protocol_put_tid(&request->bytes, &scan->last);
+	request_put_filter(request, filter);
+}
+
+ScanStart *table_scan_describe_start(TableScanDesc base)
+{
+	RemoteScan *scan = (RemoteScan *) base;
+	ScanStart *start;
+
+	if (!remote_owns_scan(base) || scan->empty || cursor_is_started(scan->cursor))
+		return NULL;
+	start = palloc(sizeof(ScanStart));
+	*start = (ScanStart){
+		.cursor = scan->cursor, .snapshot = base->rs_snapshot, .direction = ForwardScanDirection};
+	begin_request(&start->request, scan);
+	MemoryContextSwitchTo(start->request.caller);
+	return start;
+}
+
 static HeapTuple next_row(RemoteScan *scan, ScanDirection direction)
 {
 	Request request;
@@ -93,15 +119,7 @@ static HeapTuple next_row(RemoteScan *scan, ScanDirection direction)
 	if (!cursor_is_started(scan->cursor))
 	{
 		if (!scan->empty)
-		{
-			const StringInfoData *filter = request_find_filter(&scan->base);
-
-			request_begin(&request, STORAGE_SCAN, scan->base.rs_rd);
-			pq_sendbyte(&request.bytes, scan->has_range);
-			protocol_put_tid(&request.bytes, &scan->first);
-			protocol_put_tid(&request.bytes, &scan->last);
-			request_put_filter(&request, filter);
-		}
+			begin_request(&request, scan);
 		cursor_start(scan->cursor, scan->empty ? NULL : &request, scan->base.rs_snapshot,
 					 direction);
 	}
