@@ -144,6 +144,13 @@ bool shard_tree_is_shard(Oid relid)
 	return shard_tree_is_sharded(shard_tree_parent(relid));
 }
 
+Oid shard_tree_table_of(Oid relid)
+{
+	Oid table = shard_tree_identify(relid).table;
+
+	return OidIsValid(table) && shard_tree_is_supported() ? table : InvalidOid;
+}
+
 char *shard_tree_application_name(Oid relid)
 {
 	Oid table = get_rel_relkind(relid) == RELKIND_INDEX ? IndexGetRelation(relid, true) : relid;

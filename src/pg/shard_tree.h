@@ -61,6 +61,8 @@ extern bool shard_tree_is_sharded(Oid relid);
 extern bool shard_tree_is_shard(Oid relid);
 /* This is cached, so it can be called for each row. */
 extern ShardIdentity shard_tree_identify(Oid relid);
+/* The shard's table, or InvalidOid if it is no shard or the extension is too old. */
+extern Oid shard_tree_table_of(Oid relid);
 /* Whether the database has a table that is partitioned by hash. This is cached too. */
 extern bool shard_tree_may_exist(void);
 /* The partitions, if one is named or labeled like a shard. Release 0.6 labeled none in group 1. */

@@ -484,4 +484,18 @@ def a_query_in_a_function_of_an_index_does_not_release_the_row(c):
     equal(c.value(3, "SELECT sum(n) FROM busy"), "40")
 
 
+@test
+def the_error_of_nowait_names_the_table(c):
+    create(c, "wanted")
+    for node in c:
+        with c.connect(node) as holder, c.connect(node) as other:
+            holder.execute("BEGIN; SELECT FROM wanted FOR UPDATE")
+            error = fails("55P03", other.execute, "SELECT FROM wanted FOR UPDATE NOWAIT")
+            equal('relation "wanted"' in str(error), True, str(error))
+            other.execute("SET nodedb.row_locks = off")  # so that heap finds the conflict
+            error = fails("55P03", other.execute, "SELECT FROM wanted FOR UPDATE NOWAIT")
+            equal('relation "wanted"' in str(error), True, str(error))
+            holder.execute("ROLLBACK")
+
+
 main()

@@ -40,8 +40,8 @@ static Datum check_row_stays(ExprState *state, ExprContext *context, bool *is_nu
 	}
 	if (ExecCheck(guard->constraint, context))
 		return BoolGetDatum(true);
-	table = shard_tree_identify(RelationGetRelid(guard->shard)).table;
-	if (OidIsValid(table) && shard_tree_is_supported() && ExecCheck(guard->outer_bounds, context))
+	table = shard_tree_table_of(RelationGetRelid(guard->shard));
+	if (OidIsValid(table) && ExecCheck(guard->outer_bounds, context))
 		guard->handler(guard->arg, table, context->ecxt_scantuple);
 	return BoolGetDatum(false);
 }

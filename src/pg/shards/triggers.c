@@ -39,13 +39,6 @@
 
 /* ---- what a trigger sees ---- */
 
-static Oid table_of_shard(Oid relid)
-{
-	Oid table = shard_tree_identify(relid).table;
-
-	return OidIsValid(table) && shard_tree_is_supported() ? table : InvalidOid;
-}
-
 /* A function in C may use the relation's storage, so it needs the real one. */
 bool shard_triggers_want_call(Oid function)
 {
@@ -126,7 +119,7 @@ static Datum restore_row(Datum result, const TriggerData *shown, const TriggerDa
 /* Only a row that has changed shards fires a row trigger on the table itself (moved_triggers.h). */
 static void identify_moved_row(HeapTuple row, FetchedRow fetched, Oid table)
 {
-	if (row == NULL || table_of_shard(fetched.relid) != table)
+	if (row == NULL || shard_tree_table_of(fetched.relid) != table)
 		return;
 	row->t_self = fetched.tid;
 	row->t_tableOid = fetched.relid;
@@ -165,7 +158,7 @@ Datum shard_triggers_wrap_call(WatchedCall *call)
 		identify_moved_row(real->tg_trigtuple, fetched_rows[0], shard);
 		identify_moved_row(real->tg_newtuple, fetched_rows[1], shard);
 	}
-	relid = table_of_shard(shard);
+	relid = shard_tree_table_of(shard);
 	if (OidIsValid(shard_tree_identify(shard).table))
 		note_row_type(OidIsValid(relid) && !nodedb_shard_triggers);
 	if (!OidIsValid(relid) || !nodedb_pg_class(relid, &form))

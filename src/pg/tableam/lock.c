@@ -12,6 +12,7 @@
 #include "ddl/ddl.h"
 #include "ddl/extension_rows.h"
 #include "locks/rows.h"
+#include "shard_tree.h"
 #include "util/process_mode.h"
 #include "capture/writeset.h"
 #include "utils/rel.h"
@@ -22,8 +23,19 @@ static TM_Result report_busy(Relation rel, LockWaitPolicy wait_policy)
 	if (wait_policy == LockWaitError)
 		ereport(ERROR,
 				(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
-				 errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(rel))));
+				 errmsg("could not obtain lock on row in relation \"%s\"",
+						nodedb_show_shards ? RelationGetRelationName(rel) : shard_tree_application_name(RelationGetRelid(rel)))));
 	return TM_WouldBlock;
+}
+
+/* Heap's own error for NOWAIT would name the shard. */
+static TM_Result lock_stored(Relation rel, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot, CommandId cid, LockTupleMode mode,
+							 LockWaitPolicy wait_policy, uint8 flags, TM_FailureData *tmfd)
+{
+	bool		reports_here = wait_policy == LockWaitError && rel->rd_rel->relispartition && OidIsValid(shard_tree_identify(RelationGetRelid(rel)).table);
+	TM_Result	result = row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, reports_here ? LockWaitSkip : wait_policy, flags, tmfd);
+
+	return result == TM_WouldBlock ? report_busy(rel, wait_policy) : result;
 }
 
 /*
@@ -58,7 +70,7 @@ static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snaps
 		tmfd->traversed = false;
 		if (!row_locks_before_lock(rel, &version, mode, wait_policy))
 			return report_busy(rel, wait_policy);
-		result = row_storage_of(rel)->tuple_lock(rel, &version, snapshot, slot, cid, mode, wait_policy, flags & ~TUPLE_LOCK_FLAG_FIND_LAST_VERSION, tmfd);
+		result = lock_stored(rel, &version, snapshot, slot, cid, mode, wait_policy, flags & ~TUPLE_LOCK_FLAG_FIND_LAST_VERSION, tmfd);
 		if (result != TM_Updated || !(flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION))
 			break;
 		version = tried;
@@ -66,7 +78,7 @@ static TM_Result lock_with_cluster(Relation rel, ItemPointer tid, Snapshot snaps
 		if (!row_locks_find_latest(rel, &version) || ItemPointerEquals(&version, &tried) || row_locks_is_own_version(rel, &version))
 		{
 			*tid = tried;
-			return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+			return lock_stored(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 		}
 		traversed = true;
 	}
@@ -107,5 +119,5 @@ TM_Result tableam_tuple_lock(Relation rel, ItemPointer tid, Snapshot snapshot, T
 	 * is now locked or changed by this transaction, and heap can tell which version the requested mode returns.
 	 */
 	*tid = requested;
-	return row_storage_of(rel)->tuple_lock(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
+	return lock_stored(rel, tid, snapshot, slot, cid, mode, wait_policy, flags, tmfd);
 }
