@@ -925,7 +925,38 @@ def a_command_with_nothing_to_do_changes_nothing_on_its_own(c):
             release(c, 1, "nothing-to-do")
             equal(session.end(), "40001", command)
         everywhere(c, "SELECT count(*) = 1 FROM pg_tables WHERE tablename = 'raced'", exists)
+    make(c, "CREATE SCHEMA raced")
+    with Session(c, 1, "SET nodedb.stop_at = 'nothing-to-do'") as session:
+        session.start("CREATE SCHEMA IF NOT EXISTS raced")
+        stopped(c, 1, "nothing-to-do", session.pid)
+        make(c, "DROP SCHEMA raced")
+        release(c, 1, "nothing-to-do")
+        equal(session.end(), "ok")  # its caches still show the schema, so it precedes the DROP
+    everywhere(c, "SELECT count(*) FROM pg_namespace WHERE nspname = 'raced'", "0")
     fails("42704", c.execute, 1, "CREATE FOREIGN TABLE raced_too () SERVER absent")
+
+
+@test
+def a_command_with_nothing_to_do_holds_up_no_migration(c):
+    """Several instances of a job queue start at once, and each prepares its table of migrations."""
+    for creation in "", "CREATE SCHEMA IF NOT EXISTS queue;":
+        for waits in False, True:
+            make(c, "DROP SCHEMA IF EXISTS queue CASCADE",
+                 *([] if creation else ["CREATE SCHEMA queue"]))
+            prepare = creation + "CREATE TABLE IF NOT EXISTS queue.migration (id int)"
+            with Session(c, 1, "SET lock_timeout = '20s'") as first, Session(c, 2) as second:
+                first.execute(f"BEGIN; {prepare}" + ("" if waits else "; COMMIT"))
+                second.start(f"BEGIN; {prepare}")
+                if waits:
+                    wait_until_blocked(c, second, first)
+                    first.execute("COMMIT")
+                equal(second.end(), "ok")
+                first.execute("BEGIN; INSERT INTO queue.migration VALUES (1)")
+                second.start("ALTER TABLE queue.migration ADD IF NOT EXISTS done bool; COMMIT")
+                wait_until_blocked(c, second, first)
+                first.execute("CREATE TABLE queue.job (id int); COMMIT")
+                equal(second.end(), "ok", f"{prepare}, waits: {waits}")
+            everywhere(c, "SELECT count(*) FROM queue.migration WHERE done IS NULL", "1")
 
 
 @test

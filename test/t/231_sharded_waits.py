@@ -347,11 +347,12 @@ def clients_pass_a_command_whose_table_lock_postgresql_would_not_take(c):
 @test
 def changes_that_affect_no_value_block_no_reader_or_writer(c):
     make(c, "CREATE TYPE hue AS ENUM ('red'); CREATE ROLE painter; CREATE SCHEMA studio;"
-            " CREATE DOMAIN liters AS int NOT NULL CONSTRAINT positive CHECK (VALUE > 0)")
-    keys = create(c, "paint", "n liters DEFAULT 1, h hue DEFAULT 'red'")
+            " CREATE DOMAIN liters AS int NOT NULL CONSTRAINT positive CHECK (VALUE > 0);"
+            " CREATE EXTENSION citext")
+    keys = create(c, "paint", "n liters DEFAULT 1, h hue DEFAULT 'red', brand citext")
     make(c, "CREATE STATISTICS mix ON n, h FROM paint")
     write = "SET lock_timeout = '5s'; UPDATE paint SET n = n + 1, h = 'red' WHERE id = %d"
-    commands = ["ALTER TYPE hue OWNER TO painter"]
+    commands = ["CREATE EXTENSION IF NOT EXISTS citext", "ALTER TYPE hue OWNER TO painter"]
     commands += ["ALTER DOMAIN liters " + change for change in (
         "OWNER TO painter", "SET DEFAULT 1", "DROP DEFAULT", "DROP NOT NULL",
         "RENAME CONSTRAINT positive TO some_paint", "DROP CONSTRAINT some_paint")]

@@ -22,6 +22,7 @@
 #include "index_maintenance.h"
 #include "dependents.h"
 #include "ddl/role/roles.h"
+#include "preexisting.h"
 #include "renames.h"
 #include "unlogged.h"
 
@@ -487,6 +488,15 @@ is_created_by(const CreateSchemaStmt *stmt, const RangeVar *name)
 	return false;
 }
 
+/* In scope database, other nodes can lack a schema that is older than the cluster, and IF NOT EXISTS creates it there. */
+static bool
+all_nodes_have_schema(const char *name)
+{
+	ObjectAddress schema = {NamespaceRelationId, name != NULL ? get_namespace_oid(name, true) : InvalidOid};
+
+	return OidIsValid(schema.objectId) && ddl_object_scope(&schema) == DDL_CLUSTER && nodedb_scope == SCOPE_SERVER && !preexisting_any();
+}
+
 /* The command may find other parents under the path of its AUTHORIZATION role, which touched.c refuses. */
 static void
 classify_create_schema(DdlCommand *c)
@@ -495,6 +505,11 @@ classify_create_schema(DdlCommand *c)
 	ListCell   *element;
 	ListCell   *lc;
 
+	if (stmt->if_not_exists && all_nodes_have_schema(stmt->schemaname))
+	{
+		c->retry_fresh = true;
+		return;
+	}
 	c->scope = DDL_CLUSTER;
 	foreach(element, nodedb_replicate_ddl ? stmt->schemaElts : NIL)
 		foreach(lc, IsA(lfirst(element), CreateStmt) ? ((CreateStmt *) lfirst(element))->inhRelations : NIL)
@@ -1111,7 +1126,8 @@ classify_extension(DdlCommand *c)
 		return;
 	}
 	c->scope = DDL_CLUSTER;
-	if (OidIsValid(extension))
+	/* CREATE EXTENSION changes nothing on a node that has the extension. */
+	if (OidIsValid(extension) && !IsA(c->stmt, CreateExtensionStmt))
 		add_tables_of_extension(c, extension);
 	/* A reserved sequence could get no new lease, not even for the script. */
 	if (OidIsValid(extension) && IsA(c->stmt, AlterExtensionStmt))

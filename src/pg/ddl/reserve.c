@@ -10,7 +10,8 @@
  * 2. Every transaction reserves in ascending group order, which prevents wait cycles. It keeps the
  *    reservations of earlier groups while it waits.
  * 3. Nothing is reserved for a role that may not run the command (privileges.c), or for a command
- *    that has nothing to do on up-to-date catalogs.
+ *    that has nothing to do on up-to-date catalogs. A transaction's first command that learns this
+ *    only after its wait gives the keys back.
  * 4. A command does not keep new table locks while it waits for its schema keys, and a transaction's
  *    first command keeps those keys only briefly while it waits for a table. Either wait could cause
  *    a deadlock that a single server would not have. That time doubles, so the command cannot starve.
@@ -643,6 +644,25 @@ static bool is_canceled(void *arg, const ErrorData *error)
 		   slot->verdict.kind == VERDICT_ABORT_CANCELLED;
 }
 
+/*
+ * Returns false if another transaction has done the command's work during the wait. A DROP keeps its
+ * keys anyway, because its transaction often creates the object again.
+ */
+static bool acquire_and_check_need(void *arg)
+{
+	DdlCommand *c = arg;
+
+	if (placement_groups() == 1)
+		acquire_all(c);
+	else
+		while (!subtransaction_try(acquire_all, is_canceled, c))
+		{
+			c->fresh = false;
+			ddl_classify(c);
+		}
+	return c->scope != DDL_PASS || !c->retry_fresh || IsA(c->stmt, DropStmt);
+}
+
 void ddl_classify_and_reserve(DdlCommand *c)
 {
 	c->in_block = IsTransactionBlock();
@@ -650,18 +670,13 @@ void ddl_classify_and_reserve(DdlCommand *c)
 	if (index_await_builds(c))
 		ddl_classify(c);
 	confined_begin(c);
-	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || placement_groups() == 1 ||
-		!may_give_up_keys())
+	if (c->scope != DDL_CLUSTER || !nodedb_replicate_ddl || !may_give_up_keys())
 	{
 		acquire_all(c);
 		return;
 	}
 	session_before_utility();
-	while (!subtransaction_try(acquire_all, is_canceled, c))
-	{
-		c->fresh = false;
-		ddl_classify(c);
-	}
+	(void) subtransaction_keep_if(acquire_and_check_need, c);
 }
 
 void ddl_emit_log(ErrorData *error)
