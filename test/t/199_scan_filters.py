@@ -95,6 +95,20 @@ def every_batch_is_filtered_with_the_settings_of_the_session(c):
 def a_rescan_uses_its_own_parameters(c):
     check(c, FEW * 4, "UPDATE t SET n = (SELECT count(*) FROM t u WHERE u.n < t.n AND u.n < 50)"
           " WHERE n BETWEEN 10 AND 13 RETURNING id, n")
+    for plan in "SET enable_indexscan = off", "SET enable_seqscan = off":
+        for inner in "t.n + 3", "t.n / 2 * 2", "(SELECT t.n + 3 FROM pg_sleep(0))":
+            check(c, FEW * 4, plan, "UPDATE t SET n = (SELECT count(*) + sum(id) FROM t u"
+                  f" WHERE u.kind < 2 AND u.n BETWEEN t.n AND {inner})"
+                  " WHERE n BETWEEN 10 AND 13 RETURNING id, n")
+
+
+@test
+def the_result_of_a_subquery_filters_the_later_batches(c):
+    for plan in "SET enable_indexscan = off", "SET enable_seqscan = off":
+        check(c, FEW, plan, "DELETE FROM t WHERE kind = 1 AND n > (SELECT 2990) RETURNING id")
+    check(c, FEW, "DELETE FROM t WHERE n < 0 AND n = (VALUES (1), (2))", "SELECT 1")
+    check(c, FEW * 3, "SELECT i, array(SELECT id FROM t WHERE n = (SELECT i) FOR UPDATE)"
+          " FROM generate_series(31, 35) i")
 
 
 @test
@@ -240,6 +254,9 @@ def explain_shows_the_filter(c):
                                                      % (options, query)))
         assert re.search(r"\(Replica Filter\)%s\n *Filter: \((t\.)?n < 9\)" % counts, plan), plan
     c.execute(1, "EXPLAIN (ANALYZE, VERBOSE, BUFFERS, FORMAT JSON) " + query)
+    plan = c.execute(1, "EXPLAIN (VERBOSE) UPDATE t SET n = (SELECT max(id) FROM t u"
+                     " WHERE u.n = t.n) WHERE n = (SELECT 1)")
+    equal(sum("Replica Filter" in line for line, in plan), 2)
 
 
 main()

@@ -345,18 +345,29 @@ void scans_open(StorageOp op, Relation rel, StringInfo request, StringInfo reply
 	cursors_close(scan->cursor.number);
 }
 
+static void replace_filter(BranchScan *scan, StringInfo request)
+{
+	MemoryContext caller = MemoryContextSwitchTo(scan->cursor.context);
+
+	scan->filter = scan_filter_read(request, scan->rel);
+	MemoryContextSwitchTo(caller);
+}
+
 void scans_continue(StringInfo request, StringInfo reply)
 {
 	BranchScan *scan = cursors_find((int) pq_getmsgint(request, 4));
 	uint32 skip = pq_getmsgint(request, 4);
 	ScanDirection direction = get_direction(request);
+	int limit = (int) pq_getmsgint(request, 4);
 	ResourceOwner caller_owner = CurrentResourceOwner;
 
 	if (scan->filter != NULL)
 		(void) scan_filter_apply_settings(scan->filter);
 	CurrentResourceOwner = scan->cursor.owner;
+	if (request->cursor < request->len)
+		replace_filter(scan, request);
 	for (; skip > 0; skip--)
 		(void) next_row(scan, direction);
-	(void) put_batch(scan, direction, (int) pq_getmsgint(request, 4), reply);
+	(void) put_batch(scan, direction, limit, reply);
 	CurrentResourceOwner = caller_owner;
 }

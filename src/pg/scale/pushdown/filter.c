@@ -4,13 +4,14 @@
  * Invariants:
  * 1. The plan is unchanged, and the coordinator still evaluates all conditions. A replica may
  *    therefore ignore a filter, and a row is checked again after a concurrent update as usual.
- * 2. A filter is constant during one execution, so a rescan may repeat the rows that it has received.
+ * 2. A filter expires at a rescan that changes one of its parameters. Any other rescan may repeat the
+ *    rows that it has received.
  * 3. A condition that could leak a value is sent only with all conditions that precede it. None is
  *    sent that follows a volatile one.
  * 4. A filtered scan never changes its direction.
  * 5. A SERIALIZABLE transaction uses no filters, because it records the rows that it has read.
  * 6. The inputs are evaluated even if the table is empty, so no condition is sent whose input could
- *    fail where the plan would not.
+ *    fail where the plan would not. One with a subquery's result is sent once the plan has run it.
  */
 #include "filter.h"
 
@@ -41,8 +42,17 @@
 #include "utils/memutils.h"
 
 #define LARGE_FILTER_BYTES (256 * 1024)
+/* A table of this size is received once and rescanned here, which is cheaper than to filter it again. */
+#define SMALL_TABLE_ROWS 32
 /* A plan has no field for extensions. The mark is a dependency on a catalog, which is harmless. */
 #define NO_FILTERS_MARK LanguageRelationId
+
+/* The IDs of the executor's parameters in a scan's conditions. */
+typedef struct FilterParameters
+{
+	Bitmapset *sent;
+	Bitmapset *awaited; /* their subqueries had not run */
+} FilterParameters;
 
 typedef struct FilteredScan
 {
@@ -51,6 +61,7 @@ typedef struct FilteredScan
 	ScanState *node;
 	MemoryContext memory; /* of `bytes`; NULL until they are built */
 	StringInfo bytes;	  /* NULL: it has no condition that can be sent */
+	FilterParameters parameters;
 	uint64 names_epoch;
 } FilteredScan;
 
@@ -67,19 +78,55 @@ static dlist_head scans = DLIST_STATIC_INIT(scans);
 
 /* ---- conditions ---- */
 
-static List *choose_conditions(const Plan *scan)
+static bool add_parameter_ids(Node *node, void *ids)
+{
+	if (node != NULL && IsA(node, Param) && ((Param *) node)->paramkind == PARAM_EXEC)
+		*(Bitmapset **) ids = bms_add_member(*(Bitmapset **) ids, ((Param *) node)->paramid);
+	return expression_tree_walker(node, add_parameter_ids, ids);
+}
+
+static bool is_computed(const ScanState *node, int id)
+{
+	return node->ps.state->es_param_exec_vals[id].execPlan == NULL;
+}
+
+/* Without `parameters`, this assumes that all subqueries have run. */
+static bool admit_parameters(const ScanState *node, Node *condition, FilterParameters *parameters)
+{
+	float4 rows = node->ss_currentRelation->rd_rel->reltuples;
+	Bitmapset *ids = NULL;
+	bool are_computed = true;
+
+	(void) add_parameter_ids(condition, &ids);
+	if (ids != NULL && rows >= 0 && rows <= SMALL_TABLE_ROWS)
+		return false;
+	if (parameters == NULL)
+		return true;
+	for (int id = -1; (id = bms_next_member(ids, id)) >= 0;)
+		if (!is_computed(node, id))
+		{
+			parameters->awaited = bms_add_member(parameters->awaited, id);
+			are_computed = false;
+		}
+	if (are_computed)
+		parameters->sent = bms_add_members(parameters->sent, ids);
+	return are_computed;
+}
+
+static List *choose_conditions(const ScanState *node, FilterParameters *parameters)
 {
 	List *sent = NIL;
 	bool has_skipped = false;
 	ListCell *cell;
 
-	foreach (cell, scan->qual)
+	foreach (cell, node->ps.plan->qual)
 	{
 		Node *condition = lfirst(cell);
 
-		if (contain_subplans(condition) || portable_has_executor_parameter(condition, NULL) ||
+		if (contain_subplans(condition) ||
 			!portable_expression(condition, (InputContext){.is_gated = true}) ||
-			(has_skipped && contain_leaked_vars(condition)))
+			(has_skipped && contain_leaked_vars(condition)) ||
+			!admit_parameters(node, condition, parameters))
 			has_skipped = true;
 		else
 			sent = lappend(sent, condition);
@@ -89,7 +136,7 @@ static List *choose_conditions(const Plan *scan)
 	return sent;
 }
 
-static StringInfo encode_filter(ScanState *node)
+static StringInfo encode_filter(ScanState *node, FilterParameters *parameters)
 {
 	SeqScan *scan = makeNode(SeqScan);
 	Fragment fragment = {0};
@@ -97,7 +144,7 @@ static StringInfo encode_filter(ScanState *node)
 	StringInfo out;
 
 	scan->scan.scanrelid = ((Scan *) node->ps.plan)->scanrelid;
-	scan->scan.plan.qual = choose_conditions(node->ps.plan);
+	scan->scan.plan.qual = choose_conditions(node, parameters);
 	if (scan->scan.plan.qual == NIL)
 		return NULL;
 	wrapper = fragment_wrap(&scan->scan.plan, &fragment, NIL);
@@ -121,6 +168,15 @@ static const void *descriptor_of(const ScanState *node)
 	return node->ss_currentScanDesc;
 }
 
+/* The parameters stay, because the scan may still have rows that they have selected. */
+static void drop_filter(FilteredScan *scan)
+{
+	if (scan->memory != NULL)
+		MemoryContextDelete(scan->memory);
+	scan->memory = NULL;
+	scan->bytes = NULL;
+}
+
 /* A statement would otherwise keep a large input once for each shard. */
 static void free_large_filters(const EState *estate)
 {
@@ -133,9 +189,7 @@ static void free_large_filters(const EState *estate)
 		if (scan->bytes == NULL || scan->node->ps.state != estate ||
 			scan->bytes->len < LARGE_FILTER_BYTES)
 			continue;
-		MemoryContextDelete(scan->memory);
-		scan->memory = NULL;
-		scan->bytes = NULL;
+		drop_filter(scan);
 	}
 }
 
@@ -145,34 +199,53 @@ static void build_filter(FilteredScan *scan)
 	MemoryContext memory =
 		AllocSetContextCreate(estate->es_query_cxt, "nodedb filter", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext caller = MemoryContextSwitchTo(memory);
+	FilterParameters parameters = {0};
 
 	free_large_filters(estate);
-	if (scan->memory != NULL)
-		MemoryContextDelete(scan->memory);
-	scan->memory = NULL;
-	scan->bytes = NULL;
+	drop_filter(scan);
 	scan->names_epoch = peer_names_epoch();
-	scan->bytes = encode_filter(scan->node);
+	scan->bytes = encode_filter(scan->node, &parameters);
 	scan->memory = memory;
+	MemoryContextSwitchTo(estate->es_query_cxt);
+	bms_free(scan->parameters.awaited);
+	scan->parameters.awaited = bms_copy(parameters.awaited);
+	scan->parameters.sent = bms_add_members(scan->parameters.sent, parameters.sent);
 	MemoryContextSwitchTo(caller);
+}
+
+static FilteredScan *find_scan(const void *descriptor)
+{
+	dlist_iter iter;
+
+	dlist_foreach (iter, &scans)
+		if (descriptor_of(dlist_container(FilteredScan, link, iter.cur)->node) == descriptor)
+			return dlist_container(FilteredScan, link, iter.cur);
+	return NULL;
 }
 
 /* The filter is built at the first request, so a scan that never runs evaluates no input. */
 static const StringInfoData *find_filter(const void *descriptor)
 {
-	dlist_iter iter;
+	FilteredScan *scan = find_scan(descriptor);
 
-	dlist_foreach (iter, &scans)
-	{
-		FilteredScan *scan = dlist_container(FilteredScan, link, iter.cur);
+	if (scan == NULL)
+		return NULL;
+	if (scan->memory == NULL || scan->names_epoch != peer_names_epoch())
+		build_filter(scan);
+	return scan->bytes;
+}
 
-		if (descriptor_of(scan->node) != descriptor)
-			continue;
-		if (scan->memory == NULL || scan->names_epoch != peer_names_epoch())
-			build_filter(scan);
-		return scan->bytes;
-	}
-	return NULL;
+/* During a rescan, the node's chgParam has the parameters that have changed. */
+static bool filter_expires(const void *descriptor)
+{
+	FilteredScan *scan = find_scan(descriptor);
+	bool expires = scan != NULL && bms_overlap(scan->parameters.sent, scan->node->ps.chgParam);
+
+	for (int id = -1; scan != NULL && (id = bms_next_member(scan->parameters.awaited, id)) >= 0;)
+		expires |= is_computed(scan->node, id);
+	if (expires)
+		drop_filter(scan);
+	return expires;
 }
 
 /* ---- EXPLAIN ---- */
@@ -223,7 +296,7 @@ static const CustomScanMethods explained_methods = {
 static void show_filter(PlanState *scan)
 {
 	CustomScan *plan = makeNode(CustomScan);
-	List *conditions = choose_conditions(scan->plan);
+	List *conditions = choose_conditions((ScanState *) scan, NULL);
 
 	if (conditions == NIL || outerPlanState(scan) != NULL)
 		return;
@@ -313,4 +386,5 @@ void pushdown_filter_init(bool (*is_on)(void))
 {
 	filters_are_on = is_on;
 	remote_scan_filter = find_filter;
+	remote_scan_filter_expires = filter_expires;
 }

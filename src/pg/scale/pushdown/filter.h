@@ -3,7 +3,8 @@
  *
  * A statement that updates, deletes or locks rows has no fragments. Instead, each of its scans sends
  * its portable conditions along, and the branch leaves out the rows that fail them
- * (branch/scan_filter.h).
+ * (branch/scan_filter.h). A condition that needs the result of a subquery joins the filter with the
+ * first request after the plan has run that subquery.
  *
  * A filter is encoded as PostgreSQL's version, the table, the objects, the settings, the plan of a
  * sequential scan with the conditions, and the inputs. Each part is as in a fragment (message.h).

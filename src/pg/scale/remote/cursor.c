@@ -9,6 +9,7 @@
 #include "row_cache.h"
 #include "storage_internal.h"
 
+#include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 
 #include "lib/ilist.h"
@@ -35,6 +36,7 @@ struct Cursor
 	MemoryContext batch_context;
 	MemoryContextCallback on_delete;
 	PlacePin pin;
+	const void *filtered_scan; /* or NULL */
 	bool started;
 	int number; /* of the branch's scan; 0: all rows are here */
 
@@ -107,6 +109,11 @@ void cursor_rewind(Cursor *cursor)
 bool cursor_is_started(const Cursor *cursor)
 {
 	return cursor->started;
+}
+
+void cursor_follow_filter(Cursor *cursor, const void *descriptor)
+{
+	cursor->filtered_scan = descriptor;
 }
 
 List *cursor_rows_for_change(NdGroupId group)
@@ -244,8 +251,12 @@ void cursor_start_known(Cursor *cursor, HeapTuple row)
 static void ask_more(Cursor *cursor, ScanDirection direction)
 {
 	int branch_position = cursor->count - (cursor->at_end ? 0 : 1);
+	const StringInfoData *filter = NULL;
 	Request request;
 
+	if (cursor->filtered_scan != NULL && cluster_runs_0_7() &&
+		request_filter_expires(cursor->filtered_scan))
+		filter = request_find_filter(cursor->filtered_scan);
 	request_begin(&request, STORAGE_MORE, cursor->rel);
 	pq_sendint32(&request.bytes, cursor->number);
 	pq_sendint32(&request.bytes,
@@ -254,6 +265,8 @@ static void ask_more(Cursor *cursor, ScanDirection direction)
 		cursor->limit = FIRST_BATCH_ROWS;
 	pq_sendbyte(&request.bytes, ScanDirectionIsBackward(direction));
 	pq_sendint32(&request.bytes, cursor->limit);
+	if (filter != NULL)
+		request_put_filter(&request, filter);
 	clear_batch(cursor, direction);
 	take_batch(cursor, request_send(&request, false));
 	request_end(&request);

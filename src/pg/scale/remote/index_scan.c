@@ -99,6 +99,7 @@ static void proxy_rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKe
 	if (keys != NULL && scan->numberOfKeys > 0)
 		memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
 	cursor_reset(fetch->cursor);
+	(void) request_filter_expires(scan);
 	if (is_search && insert_batch_search(scan, &row))
 		cursor_start_known(fetch->cursor, row);
 }
@@ -139,6 +140,7 @@ static void begin_request(Request *request, IndexScanDesc scan, RemoteFetch *fet
 	put_conditions(&request->bytes, scan, fetch);
 	/* The filter must not see a row that one of the missing conditions excludes. */
 	request_put_filter(request, fetch->lacks_keys ? NULL : filter);
+	cursor_follow_filter(fetch->cursor, fetch->lacks_keys ? NULL : scan);
 }
 
 static void start_scan(IndexScanDesc scan, RemoteFetch *fetch, ScanDirection direction)

@@ -22,6 +22,7 @@
 #include "utils/snapmgr.h"
 
 const StringInfoData *(*remote_scan_filter)(const void *descriptor) = NULL;
+bool (*remote_scan_filter_expires)(const void *descriptor) = NULL;
 
 static TableAmRoutine routine;
 static pg_atomic_uint64 *rows_total;
@@ -66,6 +67,11 @@ void request_put_snapshot(Request *request, Snapshot snapshot)
 const StringInfoData *request_find_filter(const void *descriptor)
 {
 	return remote_scan_filter != NULL ? remote_scan_filter(descriptor) : NULL;
+}
+
+bool request_filter_expires(const void *descriptor)
+{
+	return remote_scan_filter_expires != NULL && remote_scan_filter_expires(descriptor);
 }
 
 void request_put_filter(Request *request, const StringInfoData *filter)

@@ -32,6 +32,7 @@ extern void request_begin(Request *request, StorageOp op, Relation rel);
 extern void request_put_snapshot(Request *request, Snapshot snapshot);
 /* An input of a filter can run a query, so call this before request_begin(). Can return NULL. */
 extern const StringInfoData *request_find_filter(const void *descriptor);
+extern bool request_filter_expires(const void *descriptor);
 extern void request_put_filter(Request *request, const StringInfoData *filter);
 extern StringInfo request_send(Request *request, bool changes);
 /* A request that changes nothing, for remote_call_many(). */
@@ -78,6 +79,8 @@ extern Cursor *cursor_create(Relation rel);
 extern void cursor_reset(Cursor *cursor);
 extern void cursor_destroy(Cursor *cursor);
 extern bool cursor_is_started(const Cursor *cursor);
+/* Later batches use this scan's filter if it has grown. NULL: they do not. */
+extern void cursor_follow_filter(Cursor *cursor, const void *descriptor);
 /* Send a request that describes a scan, and end it. NULL starts a scan without rows. */
 extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
 						 ScanDirection direction);

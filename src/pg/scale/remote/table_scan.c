@@ -69,7 +69,7 @@ static void scan_rescan(TableScanDesc base, ScanKey keys, bool set_params, bool 
 	RemoteScan *scan = (RemoteScan *) base;
 
 	scan->page = InvalidBlockNumber;
-	if (IsMVCCSnapshot(base->rs_snapshot))
+	if (!request_filter_expires(base) && IsMVCCSnapshot(base->rs_snapshot))
 		cursor_rewind(scan->cursor);
 	else
 		cursor_reset(scan->cursor);
@@ -94,6 +94,7 @@ static void begin_request(Request *request, RemoteScan *scan)
 	protocol_put_tid(&request->bytes, &scan->first);
 	protocol_put_tid(&request->bytes, &scan->last);
 	request_put_filter(request, filter);
+	cursor_follow_filter(scan->cursor, &scan->base);
 }
 
 ScanStart *table_scan_describe_start(TableScanDesc base)
