@@ -33,6 +33,10 @@ WITH_ROWS = (
     " FROM generate_series(5, 12) i",
     "DELETE FROM job WHERE id = (SELECT id FROM job ORDER BY rank LIMIT 1 FOR UPDATE SKIP LOCKED)"
     " RETURNING *",
+    "WITH next AS (SELECT rank FROM job ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED)"
+    " UPDATE job SET n = 9 FROM next WHERE job.rank = next.rank RETURNING job.*",
+    "UPDATE job SET n = (SELECT sum(id) FROM job j WHERE j.owner = job.rank) WHERE rank < 9"
+    " RETURNING *",
     "UPDATE job SET n = n + 1 WHERE n * 0 = 0 RETURNING *",  # more rows than estimated
     "SELECT * FROM job")
 
@@ -61,6 +65,17 @@ def one_request_serves_all_shards(c):
             for sql in WITHOUT_ROWS:
                 session.execute(sql)  # the planner may ask for statistics
                 equal(count_requests(c, session, sql), 1, sql)
+
+
+@test
+def one_request_serves_each_outer_row(c):
+    with c.connect(HERE) as session:
+        session.execute("BEGIN; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;"
+                        "SET LOCAL enable_seqscan = off; SET LOCAL enable_material = off")
+        sql = ("SELECT FROM generate_series(-5, -1) i"
+               " WHERE EXISTS (SELECT FROM job WHERE rank = i FOR SHARE)")
+        session.execute(sql)
+        equal(count_requests(c, session, sql), 5)
 
 
 @test

@@ -12,6 +12,7 @@
 #include "references.h"
 
 #include "hooks.h"
+#include "scale/remote/planner.h"
 #include "state/replica/replicas.h"
 #include "state/replica/row_storage.h"
 
@@ -20,13 +21,6 @@
 #include "miscadmin.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/pathnode.h"
-
-/*
- * As multiples of cpu_tuple_cost. In test/bench/analytics.py, a request takes about 500 us of CPU time
- * on all nodes together, a received row 2 us, and a row of a sequential scan 0.1 us.
- */
-#define REQUEST_COST 5000
-#define ROW_COST 20
 
 /* Where the rows of some relations are. */
 typedef struct Spread
@@ -157,7 +151,7 @@ void costs_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEnt
 		if (path->param_info != NULL && is_in_one_group(root, &spread, PATH_REQ_OUTER(path)))
 			continue;
 		path->startup_cost += requests;
-		path->total_cost += requests + cpu_tuple_cost * ROW_COST * path->rows * remote_share;
+		path->total_cost += requests + cpu_tuple_cost * REMOTE_ROW_COST * path->rows * remote_share;
 	}
 }
 
@@ -165,7 +159,7 @@ void costs_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTblEnt
 
 Cost costs_of_fragment(double rows)
 {
-	return cpu_tuple_cost * (REQUEST_COST + ROW_COST * rows);
+	return cpu_tuple_cost * (REMOTE_REQUEST_COST + REMOTE_ROW_COST * rows);
 }
 
 static Cost traffic_of(const List *range_table, Plan *plan, double loops)

@@ -4,7 +4,8 @@
  * Invariants:
  * 1. A scan is opened as its node would open it, and returns the same rows in the same order.
  * 2. Nothing is locked ahead, so the order of waits for rows stays the same.
- * 3. No scan starts that a LIMIT or the pruning of shards could have spared.
+ * 3. No scan starts that the pruning of shards could have spared. If the reader may stop early, only
+ *    the lookups for an outer row start ahead, and only those that cost less than a request.
  * 4. The conditions of all scans are evaluated before the first request names its view. They can run
  *    queries, and only the first request that a branch receives may create a view.
  */
@@ -20,10 +21,12 @@
 #include "executor/execPartition.h"
 #include "executor/executor.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "utils/memutils.h"
 
 /* The first batch of a larger scan would leave the row cache before its turn. */
 #define ESTIMATED_ROWS_MAX 32
+#define LOOKUP_COST_MAX (REMOTE_REQUEST_COST * cpu_tuple_cost)
 /* This bounds the replies that are in memory at once. */
 #define SCANS_AT_ONCE 64
 
@@ -121,8 +124,17 @@ static TupleTableSlot *next_row(NodeWrapper *append)
 
 /* ---- choosing the scans ---- */
 
+static bool starts_ahead(const PlanState *parent, const Plan *scan, bool is_read_whole)
+{
+	if (IsA(parent, MergeAppendState))
+		return true;
+	if (scan->plan_rows > ESTIMATED_ROWS_MAX)
+		return false;
+	return is_read_whole || (scan->extParam != NULL && scan->total_cost < LOOKUP_COST_MAX);
+}
+
 static void watch_children(PlanState *parent, PlanState **children, int count,
-						   const PartitionPruneState *pruning)
+						   const PartitionPruneState *pruning, bool is_read_whole)
 {
 	List *scans = NIL;
 
@@ -130,7 +142,7 @@ static void watch_children(PlanState *parent, PlanState **children, int count,
 		return;
 	for (int i = 0; i < count; i++)
 		if ((IsA(children[i], SeqScanState) || IsA(children[i], IndexScanState)) &&
-			(IsA(parent, MergeAppendState) || children[i]->plan->plan_rows <= ESTIMATED_ROWS_MAX) &&
+			starts_ahead(parent, children[i]->plan, is_read_whole) &&
 			row_storage_is_remote(((ScanState *) children[i])->ss_currentRelation))
 			scans = lappend(scans, children[i]);
 	if (list_length(scans) > 1)
@@ -151,10 +163,12 @@ static bool watch_node(PlanState *node, void *read_whole)
 	const AppendState *append = (AppendState *) node;
 	const MergeAppendState *merge = (MergeAppendState *) node;
 
-	if (IsA(node, AppendState) && node == read_whole)
-		watch_children(node, append->appendplans, append->as_nplans, append->as_prune_state);
+	if (IsA(node, AppendState))
+		watch_children(node, append->appendplans, append->as_nplans, append->as_prune_state,
+					   node == read_whole);
 	else if (IsA(node, MergeAppendState))
-		watch_children(node, merge->mergeplans, merge->ms_nplans, merge->ms_prune_state);
+		watch_children(node, merge->mergeplans, merge->ms_nplans, merge->ms_prune_state,
+					   node == read_whole);
 	return planstate_tree_walker(node, watch_node,
 								 reads_whole_input(node, node == read_whole) ? outerPlanState(node)
 																			 : NULL);
