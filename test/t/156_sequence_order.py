@@ -5,11 +5,14 @@ CYCLE works in either scope. 050_sequences.py tests the per-node ranges of scope
 """
 import os
 import re
+import signal
 import subprocess
 import threading
+from contextlib import contextmanager
 
 from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, skip, test
 from postgres import BIN
+from scenario import Session, make, wait_until_blocked
 
 # A failover leaves a gap, so a busy machine must not cause one.
 setup(nodes=3, conf=["nodedb.max_leased_sequences = 16", "nodedb.election_timeout = 5000"])
@@ -190,6 +193,51 @@ def a_rollback_of_privileges_keeps_the_drawn_values(c):
                                   f" max(nextval('{sequence}')) FROM generate_series(1, 999)"))
         values += map(str, draw(c, sequence, 3))
         equal(len(set(values)), len(values), str(values))
+
+
+@contextmanager
+def paused_while_idle(c, node, pid):
+    """Stop the process at a moment when it has no transaction, and so no lock."""
+    def pause():
+        os.kill(pid, signal.SIGSTOP)
+        if c.value(node, "SELECT wait_event_type = 'Extension' AND NOT EXISTS (SELECT FROM pg_locks"
+                   " WHERE pid = $1) FROM pg_stat_activity WHERE pid = $1", pid) == "t":
+            return True
+        os.kill(pid, signal.SIGCONT)
+    try:
+        poll("process %d to be idle" % pid, pause)
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
+
+
+@test
+def a_wait_for_a_lease_becomes_a_wait_for_the_migration_that_blocks_it(c):
+    c.lead(1, 1)
+    for cache, leasing_node in (1, 1), (2, 2):
+        make(c, f"CREATE SEQUENCE late{cache} CACHE {cache}")
+        worker = int(c.value(leasing_node, "SELECT pid FROM pg_stat_activity"
+                             " WHERE backend_type = 'nodedb leases' AND datname = 'nodedb'"))
+        with Session(c, 2) as client, Session(c, 3) as migration:
+            with paused_while_idle(c, leasing_node, worker):
+                client.start(f"SELECT nextval('late{cache}')")
+                poll("the wait for the lease", lambda: c.value(
+                    2, "SELECT state = 'active' AND wait_event_type = 'Extension'"
+                    " FROM pg_stat_activity WHERE pid = $1", client.pid) == "t")
+                migration.execute(f"BEGIN; ALTER SEQUENCE late{cache} RENAME TO later{cache}")
+            wait_until_blocked(c, client, migration)
+            migration.execute("COMMIT")
+            equal((client.end(), client.rows), ("ok", [("1",)]))
+
+
+@test
+def dropping_a_schema_locks_a_table_before_its_sequence(c):
+    make(c, "CREATE SCHEMA gone; CREATE TABLE gone.t (id serial)")
+    with Session(c, 2, "SET lock_timeout = '20s'") as client, Session(c, 3) as migration:
+        client.execute("BEGIN; LOCK gone.t IN ROW EXCLUSIVE MODE")
+        wait_until_blocked(c, migration.start("DROP SCHEMA gone CASCADE"), client)
+        client.execute("INSERT INTO gone.t DEFAULT VALUES; COMMIT")
+        equal(migration.end(), "ok")
 
 
 @test

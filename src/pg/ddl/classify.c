@@ -1351,6 +1351,22 @@ as_set(List *relids)
 	return relids;
 }
 
+/* An INSERT locks its table before it draws a value. */
+static List *
+sequences_last(const List *relids)
+{
+	List	   *tables = NIL;
+	List	   *sequences = NIL;
+	ListCell   *lc;
+
+	foreach(lc, relids)
+		if (get_rel_relkind(lfirst_oid(lc)) == RELKIND_SEQUENCE)
+			sequences = lappend_oid(sequences, lfirst_oid(lc));
+		else
+			tables = lappend_oid(tables, lfirst_oid(lc));
+	return list_concat(tables, sequences);
+}
+
 static void
 merge_relations(DdlCommand *c)
 {
@@ -1362,7 +1378,7 @@ merge_relations(DdlCommand *c)
 	c->only_referenced = list_difference_oid(list_concat(c->only_referenced, ddl_ancestors_first(c->partners)), strong);
 	strong = list_concat(strong, c->only_referenced);
 	c->only_parents = list_difference_oid(c->only_parents, strong);
-	c->as_named = list_concat_copy(c->only_parents, strong);
+	c->as_named = sequences_last(list_concat_copy(c->only_parents, strong));
 	c->relations = as_set(list_copy(c->as_named));
 }
 

@@ -46,10 +46,8 @@ bool ordered_applies(const SequenceInfo *info)
 
 /* ---- requests ---- */
 
-static void call_holder(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply)
+pg_noreturn static void raise_timeout(const HolderRequest *request)
 {
-	if (relay_call(request, locks, reply))
-		return;
 	check_applying();
 	ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
 					errmsg("could not access sequence \"%s\" within %d ms", request->sequence.name,
@@ -81,7 +79,8 @@ static void call_current_holder(HolderOperation operation, const SequenceName *s
 	HolderRequest request = {
 		.sequence = *sequence, .operation = operation, .index = nodedb_watermark(HOLDER_GROUP)};
 
-	call_holder(&request, NULL, reply);
+	if (!relay_call(&request, reply))
+		raise_timeout(&request);
 }
 
 /* ---- batches ---- */
@@ -127,13 +126,14 @@ static bool fetch_batch(SequenceInfo *info)
 	HolderRequest request;
 	HolderReply reply;
 	DrawnLocks locks = {0};
+	DrawOutcome outcome;
 
 	if (batch->values.left > 0)
 	{
 		/* The batch is too old, or the sequence has changed. Continue with a smaller one. */
 		batch->used = (batch->size - batch->values.left) / 2;
 		request = surrender_batch(batch);
-		(void) relay_call(&request, NULL, &reply);
+		(void) relay_call(&request, &reply);
 	}
 	batch->sequence = holder_name(info->schema, info->name);
 	request = (HolderRequest){.sequence = batch->sequence,
@@ -142,7 +142,14 @@ static bool fetch_batch(SequenceInfo *info)
 							  .wanted = next_batch_size(batch)};
 	if (running != NULL && (request.wanted == 1 || lists_more_rows(batch)))
 		drawn_locks_begin(running, info->oid, request.wanted, &locks);
-	call_holder(&request, &locks, &reply);
+	outcome = relay_draw(&request, info->oid, &locks, &reply);
+	if (outcome == DRAW_TIMED_OUT)
+		raise_timeout(&request);
+	if (outcome == DRAW_MET_CHANGE)
+	{
+		drawn_locks_release(&locks);
+		return false;
+	}
 	drawn_locks_finish(&locks, &reply.values);
 
 	wait_until_applied(reply.index);
@@ -200,7 +207,7 @@ static void give_back_batches(bool waits)
 		batch->listed = false;
 		batch->used = 0;
 		if (request.unused > 0 && waits)
-			(void) relay_call(&request, NULL, &reply);
+			(void) relay_call(&request, &reply);
 		else if (request.unused > 0)
 			relay_send(&request);
 	}

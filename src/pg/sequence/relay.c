@@ -143,17 +143,45 @@ void relay_send(const HolderRequest *request)
 		mailbox_send((NodeCall){.command = CALL_SEQUENCE, .group = HOLDER_GROUP});
 }
 
-bool relay_call(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply)
+static NodeCall awaited_call(void)
 {
-	NodeCall call = {
+	return (NodeCall){
 		.command = CALL_SEQUENCE, .group = HOLDER_GROUP, .timeout_ms = nodedb_commit_timeout};
+}
+
+bool relay_call(const HolderRequest *request, HolderReply *reply)
+{
+	NdReader body;
+
+	return serve_or_encode(request, NULL, reply) ||
+		   (mailbox_call(awaited_call(), false, &body) == NULL && read_reply(&body, reply));
+}
+
+typedef struct Draw
+{
+	Oid sequence;
+	bool is_changing;
+} Draw;
+
+static bool meets_change(void *arg)
+{
+	Draw *draw = arg;
+
+	draw->is_changing = info_is_being_changed(draw->sequence);
+	return draw->is_changing;
+}
+
+DrawOutcome relay_draw(const HolderRequest *request, Oid sequence, DrawnLocks *locks,
+					   HolderReply *reply)
+{
+	Draw draw = {.sequence = sequence};
 	NdReader body;
 
 	if (serve_or_encode(request, locks, reply))
-		return true;
-	if (mailbox_call(call, false, &body) != NULL || !read_reply(&body, reply))
-		return false;
-	if (locks != NULL)
-		drawn_locks_read_reply(&body, locks);
-	return true;
+		return DRAW_ANSWERED;
+	if (mailbox_call_until(awaited_call(), meets_change, &draw, &body) != NULL ||
+		!read_reply(&body, reply))
+		return draw.is_changing ? DRAW_MET_CHANGE : DRAW_TIMED_OUT;
+	drawn_locks_read_reply(&body, locks);
+	return DRAW_ANSWERED;
 }

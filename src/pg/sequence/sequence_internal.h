@@ -105,6 +105,8 @@ typedef struct SequenceInfo
 
 /* NULL: no such sequence. The pointer lasts as long as the session; its facts until the next invalidation. */
 extern SequenceInfo *info_get(Oid sequence);
+/* Whether another transaction has a lock that can hold up a lease. The session should wait for that lock, where deadlocks are found. */
+extern bool info_is_being_changed(Oid sequence);
 extern void info_end_of_transaction(void);
 extern void info_note_schema_rename(void);	/* call it before the command runs */
 extern void info_forget_drawn(void);	/* DISCARD SEQUENCES */
@@ -174,8 +176,18 @@ extern int	holder_asks(Ask *asks, int max);
 extern void holder_fail(const Ask *ask, const ErrorData *error);
 
 /* ---- relay.c: a backend's request to the holder ---- */
-/* Returns false after nodedb.commit_timeout. `locks` may be NULL. */
-extern bool relay_call(const HolderRequest *request, DrawnLocks *locks, HolderReply *reply);
+/* Returns false after nodedb.commit_timeout. */
+extern bool relay_call(const HolderRequest *request, HolderReply *reply);
+
+typedef enum DrawOutcome
+{
+	DRAW_ANSWERED,
+	DRAW_TIMED_OUT,
+	DRAW_MET_CHANGE /* see info_is_being_changed() */
+} DrawOutcome;
+
+extern DrawOutcome relay_draw(const HolderRequest *request, Oid sequence, DrawnLocks *locks,
+							  HolderReply *reply);
 /* Send a request once, without waiting. This raises no error. */
 extern void relay_send(const HolderRequest *request);
 

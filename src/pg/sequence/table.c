@@ -29,6 +29,7 @@
 #include "utils/hsearch.h"
 #include "utils/wait_event.h"
 
+#define RECHECK_MS 100
 #define GRACE_MS 5000			/* beyond nodedb.commit_timeout, after which the worker answers by itself */
 #define BLOCK_MAX 1000000000
 #define FAST_MS 1000
@@ -347,8 +348,10 @@ table_ask(Oid sequence, AskKind kind, int64 value, bool called)
 		while (!is_answered(sequence, number, alike))
 		{
 			/* The worker may have been terminated. */
-			if (ConditionVariableTimedSleep(&shared->answered_cv, 1000, PG_WAIT_EXTENSION))
+			if (ConditionVariableTimedSleep(&shared->answered_cv, RECHECK_MS, PG_WAIT_EXTENSION))
 				table_wake_worker(databases_current_id());
+			if (kind == ASK_LEASE && info_is_being_changed(sequence))
+				break;
 			if (TimestampDifferenceExceeds(began, GetCurrentTimestamp(), nodedb_commit_timeout + GRACE_MS))
 			{
 				ConditionVariableCancelSleep();

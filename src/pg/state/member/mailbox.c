@@ -12,6 +12,13 @@
 
 #define LARGE_BOXES 8
 #define CLAIM_POLL_MS 5
+#define GIVE_UP_POLL_MS 100
+
+typedef struct GiveUp
+{
+	bool (*is_due)(void *arg); /* or NULL */
+	void *arg;
+} GiveUp;
 
 /* Shared memory has the boxes, one bit for each that has changed, and then their bytes. */
 static Box *boxes = NULL;
@@ -140,19 +147,29 @@ static void give_up(int code, Datum slot)
 	(void) take_reply(DatumGetUInt32(slot), true);
 }
 
+static CallStatus poll_reply(uint32 slot, uint64 deadline_ms, GiveUp early)
+{
+	uint64 sleep_ms_max = early.is_due != NULL ? GIVE_UP_POLL_MS : PG_INT32_MAX;
+	CallStatus status = take_reply(slot, !sleep_until(deadline_ms, sleep_ms_max));
+
+	if (status == CALL_LATER && early.is_due != NULL && early.is_due(early.arg))
+		return take_reply(slot, true);
+	return status;
+}
+
 /* The deadline holds even if the raft worker is stalled or does not run. */
-static CallStatus await_reply(uint32 slot, uint64 deadline_ms)
+static CallStatus await_reply(uint32 slot, uint64 deadline_ms, GiveUp early)
 {
 	volatile CallStatus status = CALL_LATER;
 
 	PG_ENSURE_ERROR_CLEANUP(give_up, UInt32GetDatum(slot));
 	while (status == CALL_LATER)
-		status = take_reply(slot, !sleep_until(deadline_ms, PG_INT32_MAX));
+		status = poll_reply(slot, deadline_ms, early);
 	PG_END_ENSURE_ERROR_CLEANUP(give_up, UInt32GetDatum(slot));
 	return status;
 }
 
-static CallStatus make_call(NodeCall call, bool is_large)
+static CallStatus make_call(NodeCall call, bool is_large, GiveUp early)
 {
 	uint64 deadline_ms = monotonic_ms() + call.timeout_ms;
 	uint32 first = is_large ? MaxBackends : pg_procno(MyProc);
@@ -162,12 +179,12 @@ static CallStatus make_call(NodeCall call, bool is_large)
 	do
 		for (uint32 slot = first; slot < mailbox_slot_count(); slot++)
 			if (post_request(slot, call))
-				return await_reply(slot, deadline_ms);
+				return await_reply(slot, deadline_ms, early);
 	while (sleep_until(deadline_ms, CLAIM_POLL_MS));
 	return CALL_TIMED_OUT;
 }
 
-const char *mailbox_call(NodeCall call, bool is_large, NdReader *reply)
+static const char *read_outcome(NodeCall call, CallStatus status, NdReader *reply)
 {
 	static const char *const reasons[CALL_LATER] = {
 		[CALL_DISCONNECTED] = "The node is not connected to this node.",
@@ -175,12 +192,22 @@ const char *mailbox_call(NodeCall call, bool is_large, NdReader *reply)
 		[CALL_UNSUPPORTED] = "The node runs a version that does not support the request.",
 		[CALL_NO_WORKER] = "All of the node's max_worker_processes slots are in use.",
 		[CALL_FAILED] = "The request failed or ran out of memory. See the node's server log."};
-	CallStatus status = make_call(call, is_large);
 
 	nd_reader_init(reply, buffer.data, buffer.len);
 	if (status == CALL_TIMED_OUT)
 		return psprintf("The node did not answer within %u ms.", call.timeout_ms);
 	return reasons[status];
+}
+
+const char *mailbox_call(NodeCall call, bool is_large, NdReader *reply)
+{
+	return read_outcome(call, make_call(call, is_large, (GiveUp){0}), reply);
+}
+
+const char *mailbox_call_until(NodeCall call, bool (*gives_up)(void *arg), void *arg,
+							   NdReader *reply)
+{
+	return read_outcome(call, make_call(call, false, (GiveUp){gives_up, arg}), reply);
 }
 
 /* ---- workers ---- */

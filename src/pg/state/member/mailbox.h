@@ -54,6 +54,9 @@ extern NdBuf *mailbox_begin(void);
  * if the request or the reply can exceed MAILBOX_SMALL_BYTES.
  */
 extern const char *mailbox_call(NodeCall call, bool is_large, NdReader *reply);
+/* The same for a small request. It also ends, as if it had timed out, once `gives_up` returns true. */
+extern const char *mailbox_call_until(NodeCall call, bool (*gives_up)(void *arg), void *arg,
+									  NdReader *reply);
 /* Send a small request without waiting. This raises no error, and the next request replaces it. */
 extern void mailbox_send(NodeCall call);
 
