@@ -17,6 +17,7 @@
 #include "state/member/mailbox.h"
 #include "state/replica/replica_status.h"
 #include "state/replica/replicas.h"
+#include "state/worker/databases_run.h"
 #include "util/catalog_scan.h"
 #include "util/subtransaction.h"
 #include "wait.h"
@@ -148,10 +149,11 @@ static void measure_database(void *arg)
 {
 	const Measurement *job = arg;
 
-	databases_run(job->database, add_database, job->sizes, sizeof(GroupSizes));
+	(void) databases_run_unless_dropped(WORKER_DATABASE_TASK, job->database, add_database,
+										job->sizes, sizeof(GroupSizes));
 }
 
-/* DROP DATABASE terminates the worker, or keeps it from connecting. */
+/* A DROP DATABASE that has not committed yet terminates the worker, or keeps it from connecting. */
 static bool is_being_dropped(void *arg, const ErrorData *error)
 {
 	return error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN ||
