@@ -250,6 +250,22 @@ static void a_majority_or_a_group_without_rows_is_refused(void **state)
 	assert_true(kit_status(kit, 1, GROUP)->delivered < OLD_INDEX_MAX);
 }
 
+static void a_minority_does_not_declare_the_rows_lost(void **state)
+{
+	NodeRecovery recovery = {.group = GROUP, .requested_at = ++call_count};
+
+	(void) state;
+	start_cluster(5, 3);
+	for (NdNodeId id = 1; id <= 3; id++)
+		kit_stop(kit, id, true);
+	await_loss();
+	run_ticks(3 * KIT_ELECTION);
+	for (int tick = 0; tick < 10 * KIT_ELECTION; tick++, run_ticks(1))
+		assert_int_equal(node_recover_group(node_of(node_count), &recovery), ND_BUSY);
+	start_node(3);
+	recover_on(3);
+}
+
 static void no_recovery_begins_without_the_sequencer(void **state)
 {
 	NodeRecovery recovery = {.group = GROUP, .requested_at = ++call_count};
@@ -769,6 +785,7 @@ int main(void)
 {
 	const struct CMUnitTest tests[] = {
 		TEST(a_majority_or_a_group_without_rows_is_refused),
+		TEST(a_minority_does_not_declare_the_rows_lost),
 		TEST(no_recovery_begins_without_the_sequencer),
 		TEST(the_most_advanced_replica_survives),
 		TEST(a_node_that_keeps_all_data_wins_a_tie),

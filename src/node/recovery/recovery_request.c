@@ -383,6 +383,9 @@ static NdStatus choose_survivor(NodeGroup *g, NodeRecovery *recovery)
 		return recovery->stage == RECOVERY_ASKING ? ND_INVALID : ND_BUSY;
 	if (!node__route_unavailable(g))
 		return ND_BUSY;
+	/* A node that is in a minority knows too little to advise a restore. */
+	if (best == NULL && !node__reaches_leader(g->node->groups[0]))
+		return ND_BUSY;
 	if (best == NULL)
 		return recovery->stage == RECOVERY_ASKING ? ND_NOTFOUND : ND_BUSY;
 	/* Such a node cannot apply the group's log or pass its rows on, and a copy would replace them. */

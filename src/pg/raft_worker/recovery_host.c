@@ -24,8 +24,9 @@ static void fail_command(NdStatus status, const char *text, const char *detail, 
 static void report_timeout(const NodeRecovery *recovery)
 {
 	static const char *const details[] = {
-		[RECOVERY_ASKING] = "Not all connected nodes have answered, or a majority of the group's "
-							"replicas is connected. Nothing was changed.",
+		[RECOVERY_ASKING] =
+			"The cluster has no majority, not all connected nodes have answered, or a majority of "
+			"the group's replicas is connected. Nothing was changed.",
 		[RECOVERY_REQUESTED] = "The leader of group 0 has not confirmed the recovery, which may "
 							   "still take place.",
 		[RECOVERY_RECORDED] = "The recovery has begun, and continues in the background. It may be "
