@@ -231,6 +231,21 @@ def a_wait_for_a_lease_becomes_a_wait_for_the_migration_that_blocks_it(c):
 
 
 @test
+def leases_do_not_abort_alter_sequence(c):
+    make(c, "CREATE SEQUENCE busy CACHE 2")
+    with Session(c, 2) as first, Session(c, 3) as second, Session(c, 1) as migration:
+        for client in first, second:
+            client.start("DO 'BEGIN LOOP PERFORM nextval(''busy''); END LOOP; END'")
+        try:
+            for cache in range(2, 150):
+                migration.execute(f"ALTER SEQUENCE busy CACHE {cache}")
+        finally:
+            for client in first, second:
+                client.connection.cancel()
+        equal((first.end(), second.end()), ("57014", "57014"))
+
+
+@test
 def dropping_a_schema_locks_a_table_before_its_sequence(c):
     make(c, "CREATE SCHEMA gone; CREATE TABLE gone.t (id serial)")
     with Session(c, 2, "SET lock_timeout = '20s'") as client, Session(c, 3) as migration:

@@ -61,7 +61,7 @@ void renames_lock_for_replay(const RenameStmt *stmt)
 		Oid schema = get_namespace_oid(stmt->subname, true);
 
 		lock_all(renames_tables_of_schema(schema), ExclusiveLock);
-		/* A lease takes only ACCESS SHARE. */
+		/* The key of a lease has only ACCESS SHARE mode. */
 		lock_all(renames_sequences_of_schema(schema), AccessExclusiveLock);
 	}
 	else if (stmt->renameType == OBJECT_INDEX || stmt->renameType == OBJECT_TABLE)

@@ -13,6 +13,7 @@
  *    it would delay sessions that want other sequences.
  * 2. After a transient error, a request is retried until it is nodedb.commit_timeout old. Taking a
  *    lease twice, or setting a sequence twice, is harmless.
+ * 3. It locks a sequence as nextval() does, so that a lease cannot abort an ALTER SEQUENCE.
  */
 #include "sequence_internal.h"
 
@@ -42,7 +43,7 @@ static void lease_for_holder(const Ask *ask)
 
 	if (OidIsValid(sequence))
 	{
-		LockRelationOid(sequence, AccessShareLock);
+		LockRelationOid(sequence, RowExclusiveLock);
 		info = info_get(sequence);
 	}
 	if (info == NULL || !info->replicated || strcmp(info->schema, name->schema) != 0 ||
@@ -65,7 +66,7 @@ static void do_ask(const Ask *ask)
 		return;
 	}
 	/* The lock, and the invalidations that come with it, make the name the one that the row stands under. */
-	LockRelationOid(ask->sequence, AccessShareLock);
+	LockRelationOid(ask->sequence, RowExclusiveLock);
 	info = info_get(ask->sequence);
 	if (info == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_TABLE),
