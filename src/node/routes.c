@@ -331,6 +331,16 @@ static void check_available(NodeGroup *g)
 	n->changed |= route->unavailable != was_unavailable;
 }
 
+/* The replica may restore the majority, but counts only once it has reported its state. */
+void node__route_replica_connected(NodeGroup *g)
+{
+	if (!node__route_unavailable(g))
+		return;
+	node__route(g)->leaderless_ticks = (UNAVAILABLE_TIMEOUTS - 1) * g->node->config.election_ticks;
+	node__route(g)->unavailable = false;
+	g->node->changed = true;
+}
+
 void node__routing_ticks(Node *n)
 {
 	Routing *routing = n->routing;

@@ -148,6 +148,8 @@ NdNodeId node__route_leader(const NodeGroup *g);
 /* Whether this node's host has the rows of a group whose log it follows. Also true of group 0. */
 bool node__rows_are_here(const NodeGroup *g);
 bool node__route_unavailable(const NodeGroup *g);
+/* The group does not count as unavailable for the next election timeout. */
+void node__route_replica_connected(NodeGroup *g);
 /* Whether this node leads the group, or is connected to a node that still can. */
 bool node__reaches_leader(const NodeGroup *g);
 /* `from` has answered that it does not lead the group. */

@@ -61,6 +61,7 @@ void node_peer_up(Node *n, NdNodeId peer, uint32_t incarnation)
 		node__wake(n->groups[i]);
 		n->groups[i]->gossip_due = true;
 		node__ship_peer_up(n->groups[i], peer);
+		node__route_replica_connected(n->groups[i]);
 		if (n->groups[i]->said_to == peer)
 			n->groups[i]->said_to = 0;		/* what was said may be lost */
 	}

@@ -266,6 +266,22 @@ static void a_minority_does_not_declare_the_rows_lost(void **state)
 	recover_on(3);
 }
 
+static void a_group_is_not_unavailable_just_after_a_replica_has_connected(void **state)
+{
+	NodeRoute route;
+
+	(void) state;
+	start_cluster(7, 3);
+	for (NdNodeId id = 1; id <= 3; id++)
+		kit_stop(kit, id, true);
+	await_loss();
+	start_node(1);
+	WAIT_FOR(node__connected(node_of(node_count), 1));
+	node_route(node_of(node_count), GROUP, &route);
+	assert_false(route.unavailable);
+	await_loss(); /* one replica is no majority */
+}
+
 static void no_recovery_begins_without_the_sequencer(void **state)
 {
 	NodeRecovery recovery = {.group = GROUP, .requested_at = ++call_count};
@@ -786,6 +802,7 @@ int main(void)
 	const struct CMUnitTest tests[] = {
 		TEST(a_majority_or_a_group_without_rows_is_refused),
 		TEST(a_minority_does_not_declare_the_rows_lost),
+		TEST(a_group_is_not_unavailable_just_after_a_replica_has_connected),
 		TEST(no_recovery_begins_without_the_sequencer),
 		TEST(the_most_advanced_replica_survives),
 		TEST(a_node_that_keeps_all_data_wins_a_tie),
