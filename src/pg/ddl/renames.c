@@ -61,7 +61,7 @@ void renames_lock_for_replay(const RenameStmt *stmt)
 		Oid schema = get_namespace_oid(stmt->subname, true);
 
 		lock_all(renames_tables_of_schema(schema), ExclusiveLock);
-		/* The key of a lease has only ACCESS SHARE mode. */
+		/* A lease is certified in ACCESS SHARE mode, which conflicts only with this one. */
 		lock_all(renames_sequences_of_schema(schema), AccessExclusiveLock);
 	}
 	else if (stmt->renameType == OBJECT_INDEX || stmt->renameType == OBJECT_TABLE)

@@ -648,7 +648,7 @@ static bool is_canceled(void *arg, const ErrorData *error)
  * Returns false if another transaction has done the command's work during the wait. A DROP keeps its
  * keys anyway, because its transaction often creates the object again.
  */
-static bool acquire_and_check_need(void *arg)
+static bool acquire_unless_done(void *arg)
 {
 	DdlCommand *c = arg;
 
@@ -676,7 +676,7 @@ void ddl_classify_and_reserve(DdlCommand *c)
 		return;
 	}
 	session_before_utility();
-	(void) subtransaction_keep_if(acquire_and_check_need, c);
+	(void) subtransaction_keep_if(acquire_unless_done, c);
 }
 
 void ddl_emit_log(ErrorData *error)

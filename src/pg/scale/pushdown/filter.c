@@ -22,6 +22,7 @@
 
 #include "capture/peer_names.h"
 #include "hooks.h"
+#include "scale/remote/batch_size.h"
 #include "scale/remote/protocol.h"
 #include "scale/remote/shard_scans.h"
 #include "scale/remote/storage.h"
@@ -42,8 +43,6 @@
 #include "utils/memutils.h"
 
 #define LARGE_FILTER_BYTES (256 * 1024)
-/* A table of this size is received once and rescanned here, which is cheaper than to filter it again. */
-#define SMALL_TABLE_ROWS 32
 /* A plan has no field for extensions. The mark is a dependency on a catalog, which is harmless. */
 #define NO_FILTERS_MARK LanguageRelationId
 
@@ -90,7 +89,10 @@ static bool is_computed(const ScanState *node, int id)
 	return node->ps.state->es_param_exec_vals[id].execPlan == NULL;
 }
 
-/* Without `parameters`, this assumes that all subqueries have run. */
+/*
+ * Returns whether the condition's executor parameters can be sent now, and adds them to `parameters`.
+ * EXPLAIN passes NULL, which assumes that all subqueries have run.
+ */
 static bool admit_parameters(const ScanState *node, Node *condition, FilterParameters *parameters)
 {
 	float4 rows = node->ss_currentRelation->rd_rel->reltuples;
@@ -98,7 +100,8 @@ static bool admit_parameters(const ScanState *node, Node *condition, FilterParam
 	bool are_computed = true;
 
 	(void) add_parameter_ids(condition, &ids);
-	if (ids != NULL && rows >= 0 && rows <= SMALL_TABLE_ROWS)
+	/* A small table is received once and rescanned here, which saves a request for each rescan. */
+	if (ids != NULL && rows >= 0 && rows <= FIRST_BATCH_ROWS)
 		return false;
 	if (parameters == NULL)
 		return true;

@@ -17,7 +17,6 @@
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 
-#define FIRST_BATCH_ROWS 32
 #define BATCH_ROWS_MAX 8192
 #define BATCH_GROWTH 4
 

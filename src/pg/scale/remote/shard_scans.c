@@ -4,13 +4,15 @@
  * Invariants:
  * 1. A scan is opened as its node would open it, and returns the same rows in the same order.
  * 2. Nothing is locked ahead, so the order of waits for rows stays the same.
- * 3. No scan starts that the pruning of shards could have spared. If the reader may stop early, only
- *    the lookups for an outer row start ahead, and only those that cost less than a request.
- * 4. The conditions of all scans are evaluated before the first request names its view. They can run
- *    queries, and only the first request that a branch receives may create a view.
+ * 3. No scan starts that partition pruning could have skipped. If a node above an Append may stop
+ *    early, only parameterized scans that cost less than a request start ahead. A MergeAppend reads
+ *    from all its children anyway.
+ * 4. The conditions of all scans are evaluated before any snapshot is added to a request. They can run
+ *    queries, and only the first request that a branch receives may create the snapshot (view.h).
  */
 #include "shard_scans.h"
 
+#include "batch_size.h"
 #include "bundle.h"
 #include "storage_internal.h"
 
@@ -24,8 +26,6 @@
 #include "optimizer/optimizer.h"
 #include "utils/memutils.h"
 
-/* The first batch of a larger scan would leave the row cache before its turn. */
-#define ESTIMATED_ROWS_MAX 32
 #define LOOKUP_COST_MAX (REMOTE_REQUEST_COST * cpu_tuple_cost)
 /* This bounds the replies that are in memory at once. */
 #define SCANS_AT_ONCE 64
@@ -128,7 +128,8 @@ static bool starts_ahead(const PlanState *parent, const Plan *scan, bool is_read
 {
 	if (IsA(parent, MergeAppendState))
 		return true;
-	if (scan->plan_rows > ESTIMATED_ROWS_MAX)
+	/* While larger scans run, the rows of the later ones would be evicted from the row cache. */
+	if (scan->plan_rows > FIRST_BATCH_ROWS)
 		return false;
 	return is_read_whole || (scan->extParam != NULL && scan->total_cost < LOOKUP_COST_MAX);
 }
@@ -157,7 +158,10 @@ static bool reads_whole_input(const PlanState *node, bool is_read_whole)
 	return IsA(node, ModifyTableState) || IsA(node, SortState) || IsA(node, HashState);
 }
 
-/* `read_whole` is the node, or one of its siblings, that is known to be read to its end; or NULL. */
+/*
+ * `read_whole` is the parent's child that is read to its end, or NULL. The top node counts as such,
+ * although a cursor or SELECT INTO may stop earlier.
+ */
 static bool watch_node(PlanState *node, void *read_whole)
 {
 	const AppendState *append = (AppendState *) node;

@@ -13,7 +13,7 @@
 
 /*
  * Call this when the executor has started a plan that only runs forward. The transaction must not be
- * SERIALIZABLE, because only the nodes themselves can tell which keys they read.
+ * SERIALIZABLE, because only the plan nodes can record which keys they read.
  */
 extern void shard_scans_watch(PlanState *plan);
 

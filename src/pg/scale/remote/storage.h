@@ -40,7 +40,7 @@ extern void (*remote_before_dirty_scan)(struct IndexScanDescData *scan, struct S
 
 /* Returns the encoded filter of a table or index scan descriptor, or NULL (pushdown/filter.h). */
 extern const StringInfoData *(*remote_scan_filter)(const void *descriptor);
-/* Whether the scan now has another filter than before. Each rescan must ask. */
+/* Discards the filter and returns true if its parameters have changed. Call it at each rescan. */
 extern bool (*remote_scan_filter_expires)(const void *descriptor);
 
 /* The rows that this node's sessions have sent to branches or received from them. */

@@ -79,7 +79,7 @@ extern Cursor *cursor_create(Relation rel);
 extern void cursor_reset(Cursor *cursor);
 extern void cursor_destroy(Cursor *cursor);
 extern bool cursor_is_started(const Cursor *cursor);
-/* Later batches use this scan's filter if it has grown. NULL: they do not. */
+/* Send this scan's filter again with a later request if it has changed. NULL turns that off. */
 extern void cursor_follow_filter(Cursor *cursor, const void *descriptor);
 /* Send a request that describes a scan, and end it. NULL starts a scan without rows. */
 extern void cursor_start(Cursor *cursor, Request *request, Snapshot snapshot,
