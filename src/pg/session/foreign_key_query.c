@@ -3,7 +3,8 @@
  *
  * A check is a SELECT FOR KEY SHARE that SPI runs under SECURITY_NOFORCE_RLS. A trigger that
  * a cascade fires can run the same query in the same context, but only a check is started with
- * EXEC_FLAG_SKIP_TRIGGERS, which SQL cannot ask SPI for.
+ * EXEC_FLAG_SKIP_TRIGGERS, which SQL cannot ask SPI for. The UPDATE or DELETE of a cascade is
+ * recognized in the same way.
  */
 #include "foreign_key_query.h"
 
@@ -16,9 +17,12 @@
 
 /* PostgreSQL keeps this in es_top_eflags, where it adds EXEC_FLAG_SKIP_TRIGGERS for most SELECTs. */
 #define EXEC_FLAG_FOREIGN_KEY_CHECK (1 << 30)
+/* A plan has this mark in the place of a ForeignKeyQuery. */
+#define MAY_BE_CASCADE (-1)
 
 /* Only for a query that has no EState yet. Every start sets it, so an error need not reset it. */
 static const PlannedStmt *starting_check;
+static const PlannedStmt *starting_cascade;
 
 /* The left operand is the referenced key, which is a parameter if children are searched. */
 static ForeignKeyQuery classify_query(const Query *query)
@@ -37,10 +41,17 @@ static ForeignKeyQuery classify_query(const Query *query)
 	return contain_var_clause(get_leftop(condition)) ? FOREIGN_KEY_PARENT : FOREIGN_KEY_CHILDREN;
 }
 
+/* The action of a rule can read anything, although it is started like the cascade itself. */
+static bool is_change_without_rule(const Query *query)
+{
+	return InNoForceRLSOperation() && query->querySource == QSRC_ORIGINAL &&
+		   (query->commandType == CMD_UPDATE || query->commandType == CMD_DELETE);
+}
+
 /* The planner may swap the operands. It clears coltypes, and nothing reads that field afterward. */
 PlannedStmt *foreign_key_query_plan(Query *query, PlannerCall *call)
 {
-	ForeignKeyQuery kind = classify_query(query);
+	int kind = is_change_without_rule(query) ? MAY_BE_CASCADE : (int) classify_query(query);
 	PlannedStmt *plan = planner_next(query, call);
 
 	if (kind != FOREIGN_KEY_NONE)
@@ -48,22 +59,39 @@ PlannedStmt *foreign_key_query_plan(Query *query, PlannerCall *call)
 	return plan;
 }
 
+static bool may_be_cascade(const PlannedStmt *plan)
+{
+	return (plan->commandType == CMD_UPDATE || plan->commandType == CMD_DELETE) &&
+		   linitial_node(RangeTblEntry, plan->rtable)->rtekind == RTE_RELATION &&
+		   list_member_int(linitial_node(RangeTblEntry, plan->rtable)->coltypes, MAY_BE_CASCADE);
+}
+
 void foreign_key_query_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
 	const PlannedStmt *outer = starting_check;
+	const PlannedStmt *outer_cascade = starting_cascade;
+	bool is_internal = (call->eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0 &&
+					   query->dest->mydest == DestSPI && InNoForceRLSOperation();
 	const List *locks = query->plannedstmt->rowMarks;
 	ExecutorCall marked = *call;
 
 	starting_check = NULL;
-	if ((call->eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0 && locks != NIL &&
-		linitial_node(PlanRowMark, locks)->strength == LCS_FORKEYSHARE &&
-		query->dest->mydest == DestSPI && InNoForceRLSOperation())
+	starting_cascade =
+		is_internal && may_be_cascade(query->plannedstmt) ? query->plannedstmt : NULL;
+	if (is_internal && locks != NIL &&
+		linitial_node(PlanRowMark, locks)->strength == LCS_FORKEYSHARE)
 	{
 		starting_check = query->plannedstmt;
 		marked.eflags |= EXEC_FLAG_FOREIGN_KEY_CHECK;
 	}
 	executor_next(query, &marked);
 	starting_check = outer;
+	starting_cascade = outer_cascade;
+}
+
+bool foreign_key_query_searches_children(const PlannedStmt *plan)
+{
+	return plan == starting_cascade || foreign_key_query(plan, NULL) == FOREIGN_KEY_CHILDREN;
 }
 
 ForeignKeyQuery foreign_key_query(const PlannedStmt *plan, const EState *estate)

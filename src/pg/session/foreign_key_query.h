@@ -18,5 +18,7 @@ typedef enum ForeignKeyQuery
 
 /* The kind of a query. `estate` is NULL in the hooks that precede standard_ExecutorStart(). */
 extern ForeignKeyQuery foreign_key_query(const PlannedStmt *plan, const EState *estate);
+/* In the hooks that precede standard_ExecutorStart(): is it a check for children, or a cascade? */
+extern bool foreign_key_query_searches_children(const PlannedStmt *plan);
 
 #endif

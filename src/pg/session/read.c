@@ -903,6 +903,15 @@ continue_receiving(DestReceiver *self, int operation, TupleDesc columns)
 {
 }
 
+DestReceiver
+read_continued_receiver(const DestReceiver *started)
+{
+	DestReceiver dest = *started;
+
+	dest.rStartup = continue_receiving;
+	return dest;
+}
+
 /*
  * At level "transaction", a foreign key check that has found no row may have missed one that another
  * node committed after the transaction's round. It runs again after a new round. So does a check that has
@@ -923,9 +932,7 @@ repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call, bool is_ear
 	read_rounds_expire_earlier();
 	if (!is_early && read_rounds_cover(&groups))
 		return;
-	/* SPI's receiver has no state of its own, and must not be started twice. */
-	dest = *query->dest;
-	dest.rStartup = continue_receiving;
+	dest = read_continued_receiver(query->dest);
 	run_after_wait(query, call, &dest);
 }
 
@@ -981,6 +988,8 @@ read_executor_run(QueryDesc *query, const ExecutorCall *call)
 		run_change(query, call);
 	else if (query->operation == CMD_INSERT || query->plannedstmt->hasModifyingCTE)
 		run_insert(query, call);
+	else if (read_cascade_is_shared_check(query))
+		read_cascade_run_check(query, call);
 	else
 		executor_next(query, call);
 	if (is_early_check)

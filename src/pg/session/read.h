@@ -64,5 +64,7 @@ pg_noreturn extern void read_deferred_raise_lost(void);
 
 /* Release the views of STABLE functions whose snapshots have been popped (read_stable.c). */
 extern void read_stable_release_finished(void);
+/* After a row has been updated or deleted (read_cascade.c). */
+extern void read_cascade_note_change(Relation rel);
 
 #endif

@@ -14,7 +14,8 @@
  * 1. No query reads a group under a snapshot whose view does not show it (read_view_check()).
  * 2. If the transaction may have updated or deleted a row on another node, a foreign key's query
  *    is a strong read that began after the change, at every level. The lock on a parent row makes
- *    only the parent's node catch up, so another node could still lack a new child.
+ *    only the parent's node catch up, so another node could still lack a new child. A search for
+ *    children may ignore the changes of tables that it cannot be about (read_cascade.c).
  * 3. A transaction has a part in every group that a foreign key's query has read, even if it found
  *    no row there. Otherwise a snapshot could show the deletion of a parent without the earlier
  *    deletion of its child, and a dump or VALIDATE CONSTRAINT would find an orphan. A check in a
@@ -280,6 +281,15 @@ static ReadView *choose_view(QueryDesc *query, Bitmapset *some, NdNodeId node, b
 	return view;
 }
 
+static ReadView *share_or_choose_view(QueryDesc *query, Bitmapset *groups, NdNodeId node)
+{
+	ReadView *view = read_cascade_share(query, groups);
+
+	if (view == NULL && (view = choose_view(query, groups, node, false)) != NULL)
+		read_cascade_keep(query, view);
+	return view;
+}
+
 /*
  * The query runs under the snapshot of an outer one, which did not expect it to read these groups.
  * All such queries of that statement share one newer snapshot.
@@ -358,6 +368,7 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 	NdNodeId node = 0;
 
 	must_read |= is_of_function;
+	read_cascade_before_query();
 	read_spread_before_query(query, !must_read && !bms_is_empty(groups));
 	if (names_system_column(query->plannedstmt))
 		remote_show_tids();
@@ -389,8 +400,12 @@ void read_partial_before_query(QueryDesc *query, bool must_read)
 			read_replace_snapshot(query, query->snapshot);
 		if (is_of_function && is_shared)
 			view = create_function_view(query);
-		view = is_shared ? use_stand_in(query, view, groups, node)
-						 : choose_view(query, groups, node, must_read);
+		if (is_shared)
+			view = use_stand_in(query, view, groups, node);
+		else if (must_read)
+			view = choose_view(query, groups, node, true);
+		else
+			view = share_or_choose_view(query, groups, node);
 		if (view == NULL)
 			return;
 		query->snapshot->speculativeToken = view->id;

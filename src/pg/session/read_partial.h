@@ -6,6 +6,8 @@
 
 #include "read_view.h"
 
+#include "hooks.h"
+
 #include "nodes/parsenodes.h"
 
 /* ---- read_partial.c ---- */
@@ -36,6 +38,18 @@ extern ReadView *read_partial_transaction_view(void);
 extern void read_partial_set_transaction_view(ReadView *view);
 /* The group's index in the transaction's cluster snapshot. Returns false if it has none. */
 extern bool read_partial_serial_base(NdGroupId group, uint64 *index);
+
+/* ---- read_cascade.c ---- */
+
+/* Before any query. One that no foreign key has caused releases the kept view. */
+extern void read_cascade_before_query(void);
+/* If the query can read these groups under the kept view, give it that snapshot. May return NULL. */
+extern ReadView *read_cascade_share(QueryDesc *query, const Bitmapset *groups);
+/* Keep a query's new view, if later searches for children can share it. */
+extern void read_cascade_keep(const QueryDesc *query, ReadView *view);
+/* If this is true, the started query needs read_cascade_run_check() instead of executor_next(). */
+extern bool read_cascade_is_shared_check(const QueryDesc *query);
+extern void read_cascade_run_check(QueryDesc *query, const ExecutorCall *call);
 
 /* ---- read_cluster.c ---- */
 
@@ -86,5 +100,7 @@ extern void read_export_import(const char *name);
 
 /* From read.c: give the query a snapshot that serves whichever tables its plan will read. */
 extern void read_before_any_plan(QueryDesc *query);
+/* From read.c: a copy of SPI's receiver, which has no state of its own, for a second run of a query. */
+extern DestReceiver read_continued_receiver(const DestReceiver *started);
 
 #endif

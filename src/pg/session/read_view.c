@@ -55,7 +55,7 @@ void read_view_session_starts(void)
 	read_gaps_between_transactions();
 }
 
-static ReadView *find_view(uint32 id)
+ReadView *read_view_find(uint32 id)
 {
 	dlist_iter iter;
 
@@ -71,7 +71,7 @@ static ReadView *find_view(uint32 id)
 
 ReadView *read_view_of(Snapshot snapshot)
 {
-	return snapshot != NULL && IsMVCCSnapshot(snapshot) ? find_view(snapshot->speculativeToken)
+	return snapshot != NULL && IsMVCCSnapshot(snapshot) ? read_view_find(snapshot->speculativeToken)
 														: NULL;
 }
 
@@ -126,7 +126,7 @@ void read_view_let_go(ReadView *view, const void *starter)
 
 void read_view_release(uint32 id)
 {
-	ReadView *view = find_view(id);
+	ReadView *view = read_view_find(id);
 
 	if (view != NULL)
 		release_view(view);

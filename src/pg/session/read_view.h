@@ -43,6 +43,7 @@ typedef struct ReadView
 	NdNodeId node; /* all its groups are there, and the branch takes the snapshot */
 	ClusterSnapshot *cluster;
 
+	bool is_shared;			   /* a search for children has reused it (read_cascade.c) */
 	bool is_sent;			   /* a branch may hold a snapshot for it */
 	Bitmapset *pinned;		   /* the groups for which a branch is known to */
 	struct ReadView *stand_in; /* for nested queries that read other groups; held by this view */
@@ -69,6 +70,8 @@ extern void read_view_let_go(ReadView *view, const void *starter);
 extern void read_view_release(uint32 id);
 /* The query's plan has been started. It holds its snapshot's view until it is freed. */
 extern void read_view_started(QueryDesc *query);
+/* The view with this ID, or NULL if nothing holds it any more. */
+extern ReadView *read_view_find(uint32 id);
 /* The view that this snapshot names, or NULL if it names none or nothing holds it any more. */
 extern ReadView *read_view_of(Snapshot snapshot);
 /* All views, oldest first. */

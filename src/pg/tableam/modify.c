@@ -20,6 +20,7 @@
 #include "locks/rows.h"
 #include "scale/keys/keys.h"
 #include "session/copy_order.h"
+#include "session/read.h"
 #include "session/session.h"
 #include "storage/bufmgr.h"
 #include "util/copy_line.h"
@@ -180,6 +181,7 @@ TM_Result tableam_tuple_delete(Relation rel, ItemPointer tid, CommandId cid, Sna
 		HeapTuple	old = fetch_old(rel, tid, &stored, &buffer);
 
 		(changing_part ? writeset_move : writeset_delete) (rel, old);
+		read_cascade_note_change(rel);
 		if (changing_part)
 			moved_rows_note_removal(rel);
 		claims_note_change(rel, old, NULL);
@@ -211,6 +213,7 @@ TM_Result tableam_tuple_update(Relation rel, ItemPointer otid, TupleTableSlot *s
 
 		writeset_update(rel, old, slot, *lockmode, !pg_changed_indexes(*update_indexes) || pg_changed_summaries(*update_indexes));
 		claims_note_change(rel, old, slot);
+		read_cascade_note_change(rel);
 		release_old(old, buffer);
 	}
 	return result;
