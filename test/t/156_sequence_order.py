@@ -245,6 +245,36 @@ def leases_do_not_abort_alter_sequence(c):
         equal((first.end(), second.end()), ("57014", "57014"))
 
 
+def restart_lease_workers(c, database=None):
+    """A database's worker also ends when it is idle. A new one looks at all unused sequences."""
+    for i in c:
+        c.execute(i, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
+                  " WHERE backend_type = 'nodedb leases' AND datname = current_database()",
+                  database=database)
+
+
+@test
+def a_locked_sequence_delays_no_lease_of_another(c):
+    make(c, "CREATE TABLE unused (id serial); CREATE SEQUENCE one; CREATE SEQUENCE two CACHE 5")
+    with c.connect(1) as migration:
+        migration.execute("BEGIN; DROP TABLE unused")
+        restart_lease_workers(c)
+        equal(migration.value("SELECT nextval('one')"), "1")
+        equal(c.value(2, "SELECT nextval('two')"), "1")
+        migration.execute("COMMIT")
+
+
+@long_test
+def more_unused_sequences_than_locks_delay_no_lease(c):
+    c.execute(1, "CREATE DATABASE crowded")
+    with c.connect(1, database="crowded") as s:
+        for first in range(0, 30000, 500):
+            s.execute(";".join(f"CREATE SEQUENCE s{first + n}" for n in range(500)))
+        restart_lease_workers(c, "crowded")
+        equal(s.value("SELECT nextval('s1')"), "1")
+    c.execute(1, "DROP DATABASE crowded")
+
+
 @test
 def dropping_a_schema_locks_a_table_before_its_sequence(c):
     make(c, "CREATE SCHEMA gone; CREATE TABLE gone.t (id serial)")

@@ -10,7 +10,8 @@
  *
  * Invariants:
  * 1. The worker waits only briefly for a lock on a sequence or its row, and then retries. Otherwise
- *    it would delay sessions that want other sequences.
+ *    it would delay sessions that want other sequences. No request depends on work for another
+ *    sequence having succeeded.
  * 2. After a transient error, a request is retried until it is nodedb.commit_timeout old. Taking a
  *    lease twice, or setting a sequence twice, is harmless.
  * 3. It locks a sequence as nextval() does, so that a lease cannot abort an ALTER SEQUENCE.
@@ -244,87 +245,79 @@ static bool follow_all(void *arg)
 
 /* ---- sequences that were used before there was a cluster ---- */
 
+/*
+ * Such a sequence has different values on different nodes, so the first node to lease it would
+ * decide where it continues. The node that has used it has the right value.
+ */
+static List *unchecked = NIL; /* the OIDs of sequences without a row, in TopMemoryContext */
+static bool has_listed_unchecked = false;
+
+static void list_unchecked(void *arg)
+{
+	if (!OidIsValid(row_table()))
+		return;
+	internal_run("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
+				 "n.oid = c.relnamespace"
+				 " WHERE c.relkind = 'S' AND c.relpersistence = 'p'"
+				 " AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
+				 "n.nspname AND s.name = c.relname)"
+				 " ORDER BY n.nspname DESC, c.relname DESC",
+				 NULL);
+	for (uint64 i = 0; i < SPI_processed; i++)
+	{
+		bool isnull;
+		Oid sequence = DatumGetObjectId(internal_value(i, 1, &isnull));
+		MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+
+		unchecked = lappend_oid(unchecked, sequence);
+		MemoryContextSwitchTo(caller);
+	}
+}
+
 /* The applier may have dropped the sequence. */
 static bool is_used(Oid sequence)
 {
 	bool is_called = false;
 	int64 last_value;
 
-	LockRelationOid(sequence, AccessShareLock);
 	if (get_rel_relkind(sequence) == RELKIND_SEQUENCE)
 		sequence_tuple_read(sequence, &last_value, &is_called);
 	return is_called;
 }
 
 /*
- * Such a sequence has different values on different nodes, so the first node to lease it would
- * decide where it continues. The node that has used it has the right value.
+ * Each sequence has its own transaction, because there can be more of them than locks. Returns false
+ * if it is locked.
  */
-static List *used_without_row(MemoryContext context)
-{
-	List *found = NIL;
-
-	background_begin();
-	if (OidIsValid(row_table()))
-	{
-		Rights caller;
-
-		session_internal_begin(&caller);
-		internal_run("SELECT c.oid FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON "
-					 "n.oid = c.relnamespace"
-					 " WHERE c.relkind = 'S' AND c.relpersistence = 'p'"
-					 " AND NOT EXISTS (SELECT FROM nodedb.sequences s WHERE s.schema = "
-					 "n.nspname AND s.name = c.relname)"
-					 " ORDER BY n.nspname, c.relname",
-					 NULL);
-		for (uint64 i = 0; i < SPI_processed; i++)
-		{
-			bool isnull;
-			Datum sequence = internal_value(i, 1, &isnull);
-			MemoryContext old = MemoryContextSwitchTo(context);
-
-			if (is_used(DatumGetObjectId(sequence)))
-				found = lappend_oid(found, DatumGetObjectId(sequence));
-			MemoryContextSwitchTo(old);
-		}
-		session_internal_end(&caller);
-	}
-	background_commit();
-	MemoryContextSwitchTo(context);
-	return found;
-}
-
-static void adopt(Oid sequence)
+static bool adopt_if_used(Oid sequence)
 {
 	SequenceInfo *info;
+	bool is_free;
 
 	background_begin();
-	LockRelationOid(sequence, AccessShareLock);
-	info = info_get(sequence);
+	is_free = ConditionalLockRelationOid(sequence, AccessShareLock);
+	info = is_free && is_used(sequence) ? info_get(sequence) : NULL;
 	if (info != NULL && info->replicated && row_adopt(info))
 		ereport(LOG,
 				(errmsg("nodedb: sequence \"%s.%s\" continues from its current value on this node",
 						info->schema, info->name)));
 	background_commit();
+	return is_free;
 }
 
+/* Returns false if some sequences remain to be checked. An error ends the round. */
 static bool adopt_all(void *arg)
 {
-	MemoryContext context = arg;
-	ListCell *lc;
-
-	foreach (lc, used_without_row(context))
-	{
-		adopt(lfirst_oid(lc));
-		MemoryContextSwitchTo(context);
-	}
-	return true;
+	/* From the end, where removing an element costs nothing. */
+	for (int i = list_length(unchecked) - 1; i >= 0; i--)
+		if (adopt_if_used(list_nth_oid(unchecked, i)))
+			unchecked = list_delete_nth_cell(unchecked, i);
+	return unchecked == NIL;
 }
 
 /* ---- for housekeeping.c ---- */
 
 static Ask *asks = NULL;
-static bool adopted = false;
 static bool behind = false;
 
 void sequence_work_begin(void)
@@ -337,13 +330,15 @@ void sequence_work_begin(void)
 SequenceWork sequence_work(MemoryContext context)
 {
 	SequenceWork work = {0};
+	bool has_adopted;
 	int n;
 
-	/* Before any lease: a lease would make the row. */
-	if (!adopted)
-		adopted = background_try(adopt_all, context, context);
-	n = adopted ? table_asks(asks, ASKS_MAX) : 0;
-	n += adopted ? holder_asks(asks + n, ASKS_MAX) : 0;
+	if (!has_listed_unchecked)
+		has_listed_unchecked = background_try_queries(list_unchecked, NULL, context);
+	/* Leases need not wait for this, because a first lease starts from the local value too. */
+	has_adopted = has_listed_unchecked && background_try(adopt_all, NULL, context);
+	n = table_asks(asks, ASKS_MAX);
+	n += holder_asks(asks + n, ASKS_MAX);
 	for (int i = 0; i < n; i++)
 		work.open += !answer(&asks[i], context);
 	work.done = n > work.open;
@@ -352,6 +347,6 @@ SequenceWork sequence_work(MemoryContext context)
 		work.done |= !behind;
 		behind = !background_try(follow_all, context, context);
 	}
-	work.late = !adopted || behind;
+	work.late = !has_adopted || behind;
 	return work;
 }
