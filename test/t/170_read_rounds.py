@@ -429,6 +429,26 @@ def level_transaction_takes_a_new_round_after_a_lock(c):
 
 
 @test
+def a_function_takes_a_new_round_after_a_lock_wait(c):
+    """Its STABLE caller keeps the statement's snapshot."""
+    make(c, """
+        CREATE FUNCTION far_after(locking text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM FROM far; EXECUTE locking; RETURN (SELECT v FROM far WHERE id = 1); END $$;
+        CREATE FUNCTION far_before() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN
+            RETURN (SELECT v FROM far WHERE id = 1); END $$""")
+    for locking in "SELECT FROM mutex FOR UPDATE", "SELECT pg_advisory_xact_lock(1)":
+        with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
+            holder.execute("BEGIN;" + locking)
+            session.send(f"SELECT far_after('{locking}'), far_before()")
+            wait_until_waiting(c, FOLLOWER, session, "Lock")
+            with paused(c, FOLLOWER, "applier"):
+                new = int(increment(c, LEADER, "far"))
+                holder.execute("ROLLBACK")
+                wait_until_waiting(c, FOLLOWER, session)
+            equal(session.result(), [(str(new), str(new - 1))], locking)
+
+
+@test
 def level_transaction_takes_a_new_round_after_lock_table(c):
     """None of these statements waits. The change is in another group than the locked tables."""
     locks = ("mutex IN ACCESS SHARE MODE", "mutex IN ROW SHARE MODE", "mutex IN ROW EXCLUSIVE MODE",

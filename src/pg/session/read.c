@@ -4,7 +4,8 @@
  * What waits, once nodedb.read_consistency asks for it:
  *   READ COMMITTED    a statement that reads a distributed or partitioned table, or calls a function that may read one under the statement's own
  *                     snapshot (not VOLATILE). Once per client message and transaction: queries nested in functions, triggers and foreign key
- *                     checks wait when nothing around them has, and share that wait. A query nested under the snapshot of a statement that has read nothing
+ *                     checks wait when nothing around them has, and share that wait until the transaction waits for a lock.
+ *                     A query nested under the snapshot of a statement that has read nothing
  *                     distributed (an IMMUTABLE function of an index, a CHECK or a trigger of an INSERT) reads under a newer one than that statement.
  *   REPEATABLE READ   the transaction's first query: it fixes the snapshot of all. Outside a block or a procedure only when it, or what it calls, reads
  *                     something distributed.
@@ -384,6 +385,7 @@ concerned(void)
 bool
 read_has_waited(const ReadGroups *groups)
 {
+	read_rounds_notice_lock_waits();
 	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups) &&
 		(nodedb_read_consistency != READ_TRANSACTION || read_rounds_cover(groups));
 }

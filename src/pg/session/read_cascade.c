@@ -13,7 +13,10 @@
  * 1. A search shares a snapshot only if this transaction has since changed no row of any table that
  *    the searched table references.
  * 2. No violation is reported from a shared snapshot.
- * 3. The snapshot is kept no longer than the client's message, and only in READ COMMITTED.
+ * 3. No snapshot is shared after a schema change, because it would show a rewritten table as empty.
+ * 4. None is shared after a lock wait, which can last long enough to outdate many rows. A search
+ *    would wait for their locks, or fail if they have moved to another shard.
+ * 5. The snapshot is kept no longer than the client's message, and only in READ COMMITTED.
  */
 #include "read_partial.h"
 
@@ -22,6 +25,7 @@
 #include "read_internal.h"
 
 #include "hooks.h"
+#include "state/commit/schema_version.h"
 #include "state/replica/replicas.h"
 
 #include "access/relation.h"
@@ -40,6 +44,8 @@
 typedef struct SharedView
 {
 	int search_count;
+	uint64 schema_index; /* the snapshot shows the schema changes up to this index */
+	uint64 lock_wait_epoch;
 	List *changed_tables; /* the OIDs of tables with rows updated or deleted since the snapshot */
 } SharedView;
 
@@ -79,7 +85,7 @@ void read_cascade_note_change(Relation rel)
 	MemoryContextSwitchTo(caller);
 }
 
-void read_cascade_keep(const QueryDesc *query, ReadView *view)
+void read_cascade_keep(const QueryDesc *query, ReadView *view, uint64 schema_index)
 {
 	static MemoryContextCallback callback = {.func = at_message_end};
 
@@ -92,6 +98,8 @@ void read_cascade_keep(const QueryDesc *query, ReadView *view)
 	awaits_message_end = true;
 	shared = MemoryContextAllocZero(view->memory, sizeof(*shared));
 	shared->search_count = 1;
+	shared->schema_index = schema_index;
+	shared->lock_wait_epoch = read_rounds_lock_wait_epoch();
 	view->hold_count++;
 	kept_id = view->id;
 }
@@ -110,6 +118,14 @@ static bool may_have_newer_parent(const QueryDesc *query)
 	return found;
 }
 
+static bool is_outdated(const ReadView *view)
+{
+	return shared->search_count >= MAX_SEARCHES || view->stand_in != NULL ||
+		   view->change_count != replicas_change_count() ||
+		   schema_version_get().changed > shared->schema_index ||
+		   shared->lock_wait_epoch != read_rounds_lock_wait_epoch();
+}
+
 void read_cascade_before_query(void)
 {
 	if (!InNoForceRLSOperation())
@@ -121,9 +137,7 @@ ReadView *read_cascade_share(QueryDesc *query, const Bitmapset *groups)
 	ReadView *view = kept_view();
 
 	if (view == NULL || !foreign_key_query_searches_children(query->plannedstmt) ||
-		shared->search_count >= MAX_SEARCHES || view->stand_in != NULL ||
-		view->change_count != replicas_change_count() || !bms_equal(groups, view->groups) ||
-		may_have_newer_parent(query))
+		is_outdated(view) || !bms_equal(groups, view->groups) || may_have_newer_parent(query))
 		return NULL;
 	shared->search_count++;
 	view->is_shared = true;

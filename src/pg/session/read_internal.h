@@ -86,6 +86,8 @@ pg_noreturn extern void read_raise_in_the_way(void);
 extern void read_rounds_note(NdGroupId group, uint64 index, bool is_new);
 /* Call read_rounds_expire() if the transaction has waited for a lock since the previous call. */
 extern void read_rounds_notice_lock_waits(void);
+/* A number that differs between two calls if the session has waited for a lock in between. */
+extern uint64 read_rounds_lock_wait_epoch(void);
 /* Whether the transaction has taken a round for the group, even one that has expired. */
 extern bool read_rounds_has_round(NdGroupId group);
 extern void read_rounds_forget(NdGroupId group);

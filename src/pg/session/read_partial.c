@@ -35,6 +35,7 @@
 #include "scale/remote/remote.h"
 #include "scale/remote/view.h"
 #include "scale/remote/write_queue.h"
+#include "state/commit/schema_version.h"
 #include "state/replica/replicas.h"
 #include "shmem.h"
 
@@ -283,10 +284,11 @@ static ReadView *choose_view(QueryDesc *query, Bitmapset *some, NdNodeId node, b
 
 static ReadView *share_or_choose_view(QueryDesc *query, Bitmapset *groups, NdNodeId node)
 {
+	uint64 schema_index = schema_version_get().applied;
 	ReadView *view = read_cascade_share(query, groups);
 
 	if (view == NULL && (view = choose_view(query, groups, node, false)) != NULL)
-		read_cascade_keep(query, view);
+		read_cascade_keep(query, view, schema_index);
 	return view;
 }
 

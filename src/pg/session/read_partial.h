@@ -45,8 +45,11 @@ extern bool read_partial_serial_base(NdGroupId group, uint64 *index);
 extern void read_cascade_before_query(void);
 /* If the query can read these groups under the kept view, give it that snapshot. May return NULL. */
 extern ReadView *read_cascade_share(QueryDesc *query, const Bitmapset *groups);
-/* Keep a query's new view, if later searches for children can share it. */
-extern void read_cascade_keep(const QueryDesc *query, ReadView *view);
+/*
+ * Keep a query's new view, if later searches for children can share it. `schema_index` is what
+ * SchemaVersion.applied was before its snapshot was taken.
+ */
+extern void read_cascade_keep(const QueryDesc *query, ReadView *view, uint64 schema_index);
 /* If this is true, the started query needs read_cascade_run_check() instead of executor_next(). */
 extern bool read_cascade_is_shared_check(const QueryDesc *query);
 extern void read_cascade_run_check(QueryDesc *query, const ExecutorCall *call);

@@ -34,6 +34,7 @@ typedef struct TakenRound
 /* By group, in TopTransactionContext. Valid only in the transaction taken_lxid. */
 static TakenRound *taken;
 static LocalTransactionId taken_lxid = InvalidLocalTransactionId;
+static uint64 lock_wait_epoch;
 
 static bool has_rounds(void)
 {
@@ -69,9 +70,16 @@ void read_rounds_notice_lock_waits(void)
 	if (MyProc->waitLockMode == NoLock && lock_waiting_count() == noticed_count)
 		return;
 	noticed_count = lock_waiting_count();
+	lock_wait_epoch++;
 	if (MyProc->waitLock == NULL)
 		MyProc->waitLockMode = NoLock;
 	read_rounds_expire();
+}
+
+uint64 read_rounds_lock_wait_epoch(void)
+{
+	read_rounds_notice_lock_waits();
+	return lock_wait_epoch;
 }
 
 void read_rounds_note(NdGroupId group, uint64 index, bool is_new)
