@@ -47,7 +47,9 @@ SO_SAN     := $(if $(SANITIZE),$(SANITIZERS))
 P          := $(B)$(if $(filter-out 15,$(PG_MAJOR)),/$(PG_MAJOR))
 
 EXTENSION  = nodedb
+EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" nodedb.control)
 DATA       = $(wildcard sql/nodedb--*.sql)
+DATA_built = $(B)/nodedb--$(EXTVERSION).sql
 
 # `make installcheck` runs sql/NAME.sql on a running server that has loaded nodedb, and compares the
 # output with expected/NAME.out. It uses the existing database, because only that one is replicated.
@@ -166,12 +168,18 @@ $(P)/nodedb_check.so: $(patsubst %.c,$(P)/pg/%.o,$(CHECK_SRC)) $(call objects,ob
 $(B)/nodedb_logdump: $(call objects,obj,$(wildcard src/tools/logdump*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ $(CORE_LIBS)
 
-CLI_VERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" nodedb.control)
-CLI_MANUAL  := src/tools/cli/nodedb.1
+# A new installation runs all scripts as one. The released ones end with a statement that the newest
+# one replaces, and whose time is quadratic in the number of tables, so it is left out.
+$(DATA_built): $(DATA)
+	@mkdir -p $(@D)
+	$(say)sed '/^UPDATE pg_catalog.pg_class c SET relrewrite/,/;$$/d' \
+		sql/nodedb--0.1.sql $$(ls -v sql/nodedb--*--*.sql) >$@
+
+CLI_MANUAL := src/tools/cli/nodedb.1
 
 $(P)/cli/%.o: src/tools/cli/%.c nodedb.control
 	@mkdir -p $(@D)
-	$(say)$(CC_obj) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(CLI_VERSION)"' -c -o $@ $<
+	$(say)$(CC_obj) $(STD) $(FLAGS_obj) -I$(includedir) -DNODEDB_VERSION='"$(EXTVERSION)"' -c -o $@ $<
 
 $(P)/nodedb: $(patsubst src/tools/%.c,$(P)/%.o,$(wildcard src/tools/cli/*.c)) $(B)/obj/libnodedb.a
 	$(say)$(CC) $(SO_SAN) -o $@ $^ -L$(libdir) $(if $(filter yes,$(enable_rpath)),$(rpath)) -lpq $(CORE_LIBS)

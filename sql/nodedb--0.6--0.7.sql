@@ -775,6 +775,7 @@ ALTER FUNCTION show_replicas ROWS 30;
 -- ---- the end: this stays after everything that creates tables ----
 
 -- Logical decoding skips nodedb's own tables and their TOAST tables (src/pg/util/own_table.h).
-UPDATE pg_catalog.pg_class c SET relrewrite = oid
-	WHERE relkind IN ('r', 't') AND relrewrite = 0
-		  AND '@extschema@'::regnamespace IN (relnamespace, (SELECT t.relnamespace FROM pg_catalog.pg_class t WHERE t.reltoastrelid = c.oid));
+UPDATE pg_catalog.pg_class SET relrewrite = oid
+	WHERE relrewrite = 0 AND oid IN (
+		SELECT pg_catalog.unnest(ARRAY[t.oid, t.reltoastrelid]) FROM pg_catalog.pg_class t
+			WHERE t.relnamespace = '@extschema@'::regnamespace AND t.relkind = 'r');
