@@ -245,12 +245,11 @@ def leases_do_not_abort_alter_sequence(c):
         equal((first.end(), second.end()), ("57014", "57014"))
 
 
-def restart_lease_workers(c, database=None):
+def restart_lease_workers(c):
     """A database's worker also ends when it is idle. A new one looks at all unused sequences."""
     for i in c:
         c.execute(i, "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"
-                  " WHERE backend_type = 'nodedb leases' AND datname = current_database()",
-                  database=database)
+                  " WHERE backend_type = 'nodedb leases' AND datname = current_database()")
 
 
 @test
@@ -265,14 +264,23 @@ def a_locked_sequence_delays_no_lease_of_another(c):
 
 
 @long_test
-def more_unused_sequences_than_locks_delay_no_lease(c):
-    c.execute(1, "CREATE DATABASE crowded")
-    with c.connect(1, database="crowded") as s:
-        for first in range(0, 30000, 500):
-            s.execute(";".join(f"CREATE SEQUENCE s{first + n}" for n in range(500)))
-        restart_lease_workers(c, "crowded")
-        equal(s.value("SELECT nextval('s1')"), "1")
-    c.execute(1, "DROP DATABASE crowded")
+def a_lease_does_not_wait_for_more_sequences_than_there_are_locks(_):
+    """Each of them was used before there was a cluster, so it gets a row in its own commit."""
+    count = 10000
+    rows = "SELECT count(*) FROM nodedb.sequences"
+    with Cluster(1, initialize=False, tidy="it has only one server",
+                 conf=["max_locks_per_transaction = 10", "max_connections = 30"]) as c:
+        for first in range(0, count, 200):
+            c.execute(1, ";".join(f"CREATE SEQUENCE s{n} CACHE 2; SELECT setval('s{n}', 5)"
+                                  for n in range(first, first + 200)))
+        c.execute(1, "SELECT nodedb.init_cluster(name => 'node1')")
+        c.wait_ready()
+        equal(c.value(1, "SELECT nextval('s9999')"), "6")
+        equal(int(c.value(1, rows)) < count, True, "the worker has rows left to insert")
+        poll("all rows", lambda: int(c.value(1, rows)) == count, 600)
+        restart_lease_workers(c)
+        equal(c.value(1, "SELECT setval('s5', 77)"), "77")
+        poll("the local sequence", lambda: c.value(1, "SELECT last_value FROM s5") == "77")
 
 
 @test

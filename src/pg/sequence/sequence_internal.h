@@ -242,6 +242,14 @@ extern void row_rename_schema(const char *schema, const char *new_schema);
 /* Give a sequence that has moved but has no row its row; true when it was done. */
 extern bool row_adopt(const SequenceInfo *info);
 
+/* ---- lease.c ---- */
+/* Returns InvalidOid if no sequence has this name. */
+extern Oid	sequence_named(const char *schema, const char *name);
+
+/* ---- upkeep.c: each call does a part of the job, and says in `work` whether more is left ---- */
+extern void upkeep_follow(MemoryContext context, SequenceWork *work);
+extern void upkeep_adopt(MemoryContext context, SequenceWork *work);
+
 /* ---- staged.c: leases that take effect at the end of the transaction ---- */
 /* Of the newest lease that this (sub)transaction has taken of a sequence; NULL when none. */
 extern Lease *staged_lease(Oid sequence);
