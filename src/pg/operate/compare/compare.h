@@ -169,8 +169,8 @@ extern void findings_supersede(const CompareRange *range, uint64 number);
 
 /* passes.c: the node whose pass follows that of `after`, which may be 0. Returns 0 after the last. */
 extern NdNodeId passes_next_node(NdNodeId after);
-/* passes.c: whether this node's pass covers the table, which must be locked. */
-extern bool passes_include(Relation rel);
+/* passes.c: whether this node's pass covers the table. Only a lock makes the answer last. */
+extern bool passes_include(Oid relid);
 /*
  * passes.c: give the current transaction a part in the group of the range's table, so that all
  * replicas have the same rows in its turn. Returns false if the table or its group is not available.

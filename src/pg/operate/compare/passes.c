@@ -52,11 +52,14 @@ NdNodeId passes_next_node(NdNodeId after)
 	return next;
 }
 
-bool passes_include(Relation rel)
+bool passes_include(Oid relid)
 {
-	return !replicas_are_partial() ||
-		   (!replicas_table_is_remote(rel) &&
-			coordinator_of(replicas_table_group(rel)) == nodedb_shared->self);
+	NdGroupId group;
+
+	if (!replicas_are_partial())
+		return true;
+	group = placement_group(relid);
+	return !replicas_group_is_remote(group) && coordinator_of(group) == nodedb_shared->self;
 }
 
 bool passes_order_with_table(const CompareRange *range)

@@ -53,29 +53,36 @@ static void name_column(int i, char *to)
 		strlcpy(to, TextDatumGetCString(value), NAMEDATALEN);
 }
 
-/* Move the range to the next table in name order. Returns false if there is none. */
+/* Move the range to this pass's next table in name order. Returns false if there is none. */
 static bool next_table(CompareRange *range)
 {
 	bool objects =
 		pg_atomic_read_u32(&nodedb_shared->formats[WIRE_FORMAT_META]) >= OBJECTS_SINCE_META;
 
 	internal_run(
-		"SELECT n.nspname::pg_catalog.text, c.relname::pg_catalog.text FROM pg_catalog.pg_class c"
-		" JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
+		"SELECT n.nspname::pg_catalog.text, c.relname::pg_catalog.text, c.oid"
+		" FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace"
 		" JOIN pg_catalog.pg_am a ON a.oid = c.relam"
 		" WHERE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND (a.amname = 'nodedb'"
 		" AND (n.nspname <> 'nodedb' OR c.relname NOT IN ('comparison', 'differences'))"
 		" OR $3 AND c.oid = 'pg_catalog.pg_largeobject'::pg_catalog.regclass)"
 		" AND ROW(n.nspname, c.relname) > ROW($1::pg_catalog.name, $2::pg_catalog.name)"
-		" ORDER BY n.nspname, c.relname LIMIT 1",
+		" ORDER BY n.nspname, c.relname LIMIT CASE WHEN NOT $4 THEN 1 END",
 		ARGUMENTS(ARGUMENT_TEXT(range->schema), ARGUMENT_TEXT(range->table),
-				  {BOOLOID, BoolGetDatum(objects)}));
-	if (SPI_processed == 0)
-		return false;
-	name_column(1, range->schema);
-	name_column(2, range->table);
-	range->has_after = range->has_up_to = false;
-	return true;
+				  {BOOLOID, BoolGetDatum(objects)},
+				  {BOOLOID, BoolGetDatum(replicas_are_partial())}));
+	for (uint64 row = 0; row < SPI_processed; row++)
+	{
+		bool isnull;
+
+		if (!passes_include(DatumGetObjectId(internal_value(row, 3, &isnull))))
+			continue;
+		strlcpy(range->schema, internal_text(row, 1), NAMEDATALEN);
+		strlcpy(range->table, internal_text(row, 2), NAMEDATALEN);
+		range->has_after = range->has_up_to = false;
+		return true;
+	}
+	return false;
 }
 
 static uint64 range_bytes(void)
@@ -141,9 +148,10 @@ static bool find_end(CompareRange *range, uint64 *bytes)
 	rel = try_relation_open(relid, NoLock);
 	if (rel == NULL)
 		return true;
-	taken = passes_include(rel) && !is_too_large(rel) &&
+	taken = passes_include(relid) && !is_too_large(rel) &&
 			subtransaction_try(search_end, skips_table, &(EndSearch){rel, range, bytes});
-	relation_close(rel, NoLock);
+	/* A step can skip more tables than the lock table holds. */
+	relation_close(rel, taken ? NoLock : AccessShareLock);
 	return taken;
 }
 
