@@ -47,8 +47,7 @@ typedef struct Holder
 	uint32 locks;
 } Holder;
 
-/* PostgreSQL's nominal size. A few more locks may fit into spare shared memory. */
-static uint32 lock_table_capacity(void)
+uint32 lock_space_capacity(void)
 {
 	return (uint32) max_locks_per_xact * (uint32) (MaxBackends + max_prepared_xacts);
 }
@@ -104,7 +103,7 @@ static Holder find_victim(uint32 *all)
 			most = *holder;
 	}
 	hash_destroy(holders);
-	return candidates_locks > lock_table_capacity() / 4 ? most : (Holder){0, 0};
+	return candidates_locks > lock_space_capacity() / 4 ? most : (Holder){0, 0};
 }
 
 /* The applier then replays the transaction at its turn. */
@@ -147,7 +146,7 @@ static bool end_holder(const Holder *holder)
 							 holder->pid),
 					  errdetail("The process holds %u locks, and the lock table has room for "
 								"about %u.",
-								holder->locks, lock_table_capacity()),
+								holder->locks, lock_space_capacity()),
 					  errhint("Increase max_locks_per_transaction if sessions need this many "
 							  "locks.")));
 	}
@@ -185,7 +184,7 @@ void lock_space_make(void)
 			 errdetail("The lock table has room for about %u locks, and other processes hold %u. "
 					   "This node cannot apply changes until there is room; the other nodes "
 					   "continue.",
-					   lock_table_capacity(), all),
+					   lock_space_capacity(), all),
 			 errhint("Set max_locks_per_transaction as high as on the other nodes, and to at "
 					 "least twice its current value (%d). Then restart this server.",
 					 max_locks_per_xact)));

@@ -14,5 +14,7 @@
 extern void lock_space_make(void);
 /* The guard calls this in each iteration. It does the same if a ticket waits and the table is full. */
 extern void lock_space_watch(void);
+/* The lock table's nominal size. More locks may fit into spare shared memory. */
+extern uint32 lock_space_capacity(void);
 
 #endif

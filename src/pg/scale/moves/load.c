@@ -418,22 +418,20 @@ static void load_table(MoveTask *task, Oid relid)
 	task->made_progress = true;
 }
 
+static bool load_unless_marked(MoveTask *task, Oid relid)
+{
+	if (held_rows_is_marked(relid, task->group))
+		return false;
+	/* Until then, this node's outdated rows may be the only ones that are left. */
+	if (!moves__has_source(task->group))
+		ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
+						errmsg("no node with a ready replica is connected")));
+	if (!moves__empty_table(task, relid))
+		load_table(task, relid);
+	return true;
+}
+
 void moves__load_next_table(MoveTask *task)
 {
-	List *relids = moves__group_tables(task->group);
-	ListCell *cell;
-
-	foreach (cell, relids)
-	{
-		if (held_rows_is_marked(lfirst_oid(cell), task->group))
-			continue;
-		/* Until then, this node's outdated rows may be the only ones that are left. */
-		if (!moves__has_source(task->group))
-			ereport(ERROR, (errcode(ERRCODE_CANNOT_CONNECT_NOW),
-							errmsg("no node with a ready replica is connected")));
-		if (!moves__empty_table(task, lfirst_oid(cell)))
-			load_table(task, lfirst_oid(cell));
-		return;
-	}
-	task->done = true;
+	task->done = !moves__step_next_table(task, load_unless_marked);
 }

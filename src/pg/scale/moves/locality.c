@@ -19,6 +19,7 @@
 #include "moves_internal.h"
 
 #include "apply/eviction.h"
+#include "apply/lock_space.h"
 #include "state/member/databases.h"
 #include "state/replica/held_rows.h"
 #include "node/recovery/recovery.h"
@@ -175,6 +176,17 @@ void locality_at_xact(XactEvent event)
 	(void) pg_atomic_exchange_u32(&move_shared->switcher, 0);
 }
 
+/* Each attempt would fill the lock table again, and fail other sessions' statements meanwhile. */
+static void refuse_repeated_overflow(const MoveTask *task, int table_count)
+{
+	if (task->last_sqlerrcode == ERRCODE_OUT_OF_MEMORY &&
+		(uint32) table_count > lock_space_capacity())
+		ereport(ERROR, (errcode(ERRCODE_OUT_OF_MEMORY),
+						errmsg("the group has %d tables, but the lock table holds only %u locks; "
+							   "raise max_locks_per_transaction and restart this node",
+							   table_count, lock_space_capacity())));
+}
+
 /* Unless `abort_reason` is NULL, the transactions that hold a lock fail with that detail. */
 static void lock_tables(const MoveTask *task, const List *tags, bool urgent,
 						const char *abort_reason)
@@ -184,6 +196,7 @@ static void lock_tables(const MoveTask *task, const List *tags, bool urgent,
 		TimestampTzPlusMilliseconds(GetCurrentTimestamp(), (int64) WAITS_PER_ATTEMPT * wait_ms);
 	ListCell *cell;
 
+	refuse_repeated_overflow(task, list_length(tags));
 	is_switcher = true;
 	pg_atomic_write_u32(&move_shared->switch_is_urgent, urgent);
 	pg_atomic_write_u32(&move_shared->switcher, pg_procno(MyProc) + 1);

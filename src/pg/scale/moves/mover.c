@@ -41,6 +41,7 @@ typedef struct GroupWork
 {
 	int failures; /* since the last step that succeeded */
 	int last_sqlerrcode;
+	Oid resume_after; /* MoveTask.resume_after of the previous step */
 	TimestampTz retry_at;
 	MoveStarvation starvation;
 	List *databases_done;
@@ -98,7 +99,9 @@ static bool run_in_next_database(GroupWork *work, void (*run)(MoveTask *task))
 		if (list_member_oid(work->databases_done, lfirst_oid(cell)))
 			continue;
 		task.run = run;
+		task.resume_after = work->resume_after;
 		moves__run_task(lfirst_oid(cell), &task);
+		work->resume_after = task.done ? InvalidOid : task.resume_after;
 		caller = MemoryContextSwitchTo(TopMemoryContext);
 		if (task.done)
 			work->databases_done = lappend_oid(work->databases_done, lfirst_oid(cell));

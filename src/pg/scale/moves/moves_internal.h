@@ -25,6 +25,7 @@ typedef struct MoveTask
 	bool is_starved;	 /* the holders of tables are aborted if they do not finish soon */
 	bool has_other_work; /* the mover has just made progress, so it waits for no known blocker */
 	int last_sqlerrcode; /* of the group's previous step; 0 if that succeeded */
+	Oid resume_after;	 /* for moves__step_next_table(); any value is correct */
 	bool done;			 /* result: nothing is left to do in this database */
 	bool made_progress;	 /* result: a table has been loaded */
 
@@ -45,9 +46,16 @@ extern void moves__run_task(Oid database, MoveTask *task);
 
 /* The group's tables in the current database, in ascending order. */
 extern List *moves__group_tables(NdGroupId group);
+/* Returns false if it has nothing to do for this table. */
+typedef bool (*MoveTableStep)(MoveTask *task, Oid relid);
+/*
+ * Offer the group's tables in the current database to `step` until it takes one. Returns false if it
+ * takes none. The search begins where the previous one ended, so all steps take linear time.
+ */
+extern bool moves__step_next_table(MoveTask *task, MoveTableStep step);
 extern uint64 moves__estimate_bytes(Oid relid);
 /* Returns false if the table has no rows, not even dead ones. Otherwise the caller must commit. */
-extern bool moves__empty_table(const MoveTask *task, Oid relid);
+extern bool moves__empty_table(MoveTask *task, Oid relid);
 
 extern void moves__list_tables(MoveTask *task);
 extern void moves__empty_next_table(MoveTask *task);

@@ -14,12 +14,12 @@
 #include "state/commit/ledger.h"
 #include "placement.h"
 #include "stop_event.h"
-#include "util/catalog_scan.h"
 #include "util/subtransaction.h"
 #include "state/commit/voided.h"
 #include "state/worker/databases_run.h"
 #include "state/worker/worker_settings.h"
 
+#include "access/genam.h"
 #include "access/heapam.h"
 #include "access/table.h"
 #include "access/xact.h"
@@ -37,6 +37,7 @@
 #include "storage/sinvaladt.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -176,29 +177,70 @@ void moves__raise_busy(const LOCKTAG *table)
 
 /* ---- the group's tables ---- */
 
-List *moves__group_tables(NdGroupId group)
+static bool is_table_of_group(const FormData_pg_seclabel *label, NdGroupId group)
 {
-	List *relids = NIL;
+	FormData_pg_class table;
+
+	return label->classoid == RelationRelationId && label->objsubid == 0 &&
+		   nodedb_pg_class(label->objoid, &table) && table.relkind == RELKIND_RELATION &&
+		   nodedb_relid_is_distributed(label->objoid) && placement_group(label->objoid) == group;
+}
+
+static void refresh_catalogs(void)
+{
+	AcceptInvalidationMessages();
+	InvalidateCatalogSnapshot();
+}
+
+/* The group's table with the lowest OID above `after`, or InvalidOid. */
+static Oid next_table(NdGroupId group, Oid after)
+{
+	Relation labels = table_open(SecLabelRelationId, AccessShareLock);
+	Relation index = index_open(SecLabelObjectIndexId, AccessShareLock);
+	Oid found = InvalidOid;
+	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple row;
 
-	AcceptInvalidationMessages();
-	InvalidateCatalogSnapshot();
-	scan = catalog_scan_all(SecLabelRelationId);
-	while ((row = systable_getnext(scan)) != NULL)
-	{
-		const FormData_pg_seclabel *form = (const FormData_pg_seclabel *) GETSTRUCT(row);
-		FormData_pg_class table;
+	ScanKeyInit(&key, Anum_pg_seclabel_objoid, BTGreaterStrategyNumber, F_OIDGT,
+				ObjectIdGetDatum(after));
+	scan = systable_beginscan_ordered(labels, index, NULL, 1, &key);
+	while (!OidIsValid(found) &&
+		   (row = systable_getnext_ordered(scan, ForwardScanDirection)) != NULL)
+		if (is_table_of_group((FormData_pg_seclabel *) GETSTRUCT(row), group))
+			found = ((FormData_pg_seclabel *) GETSTRUCT(row))->objoid;
+	systable_endscan_ordered(scan);
+	index_close(index, AccessShareLock);
+	table_close(labels, AccessShareLock);
+	return found;
+}
 
-		if (form->classoid == RelationRelationId && form->objsubid == 0 &&
-			nodedb_pg_class(form->objoid, &table) && table.relkind == RELKIND_RELATION &&
-			nodedb_relid_is_distributed(form->objoid) && placement_group(form->objoid) == group)
-			relids = lappend_oid(relids, form->objoid);
-	}
-	catalog_scan_end(scan);
-	list_sort(relids, list_oid_cmp);
-	list_deduplicate_oid(relids); /* a table can have labels of other providers too */
+List *moves__group_tables(NdGroupId group)
+{
+	List *relids = NIL;
+
+	refresh_catalogs();
+	for (Oid relid = InvalidOid; OidIsValid(relid = next_table(group, relid));)
+		relids = lappend_oid(relids, relid);
 	return relids;
+}
+
+static bool visit_tables_above(Oid relid, MoveTask *task, MoveTableStep step)
+{
+	while (OidIsValid(relid = next_table(task->group, relid)))
+		if (step(task, relid))
+		{
+			task->resume_after = relid - 1;
+			return true;
+		}
+	return false;
+}
+
+bool moves__step_next_table(MoveTask *task, MoveTableStep step)
+{
+	refresh_catalogs();
+	return (OidIsValid(task->resume_after) && visit_tables_above(task->resume_after, task, step)) ||
+		   visit_tables_above(InvalidOid, task, step);
 }
 
 uint64 moves__estimate_bytes(Oid relid)
@@ -210,16 +252,12 @@ uint64 moves__estimate_bytes(Oid relid)
 
 void moves__list_tables(MoveTask *task)
 {
-	List *relids = moves__group_tables(task->group);
-	ListCell *cell;
+	Oid relid;
 
+	refresh_catalogs();
 	forget_listed_tables(task);
-	foreach (cell, relids)
+	while (OidIsValid(relid = next_table(task->group, task->after)))
 	{
-		Oid relid = lfirst_oid(cell);
-
-		if (relid <= task->after)
-			continue;
 		if (task->count == MOVE_LISTED_TABLES)
 			return;
 		task->after = task->relids[task->count++] = relid;
@@ -332,7 +370,7 @@ static void truncate_table(Relation rel)
 	CommandCounterIncrement();
 }
 
-bool moves__empty_table(const MoveTask *task, Oid relid)
+bool moves__empty_table(MoveTask *task, Oid relid)
 {
 	Relation rel = try_table_open(relid, AccessShareLock);
 	/* Sharding may have made it a partitioned table since it was listed. */
@@ -364,13 +402,8 @@ bool moves__empty_table(const MoveTask *task, Oid relid)
 
 void moves__empty_next_table(MoveTask *task)
 {
-	List *relids = moves__group_tables(task->group);
-	ListCell *cell;
-
-	foreach (cell, relids)
-		if (moves__empty_table(task, lfirst_oid(cell)))
-			return;
-	moves__unmark_tables(task);
+	if (!moves__step_next_table(task, moves__empty_table))
+		moves__unmark_tables(task);
 }
 
 /*
