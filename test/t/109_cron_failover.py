@@ -2,6 +2,7 @@
 """pg_cron's jobs belong to the cluster: any node manages them, one runs them, and another takes
 over. Jobs with the schedule @reboot show a takeover without a wait for the next minute."""
 import os
+import signal
 import subprocess
 import time
 
@@ -86,17 +87,37 @@ def every_fault_is_survived(_):
         fails_over(c, FAULTS + ("partition",))
 
 
+def scheduler_pid(c, node):
+    return int(poll("the scheduler", lambda: c.execute(
+        node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'pg_cron launcher'"))[0][0])
+
+
+@long_test
+def jobs_end_if_their_scheduler_fails_before_it_notices_the_takeover(c):
+    running = "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(600)'"
+    install(c)
+    old = runner(c, "pg_cron")
+    c.execute(old, "SELECT cron.schedule('long', '@reboot', 'SELECT pg_sleep(600)')")
+    c.execute(old, "SELECT pg_terminate_backend($1, 60000)", scheduler_pid(c, old))
+    poll("the job", lambda: c.execute(old, running), MINUTE_SECONDS)
+    scheduler = scheduler_pid(c, old)
+    with failed(c, old, "stall") as other:
+        os.kill(scheduler, signal.SIGTERM)
+        poll("another runner", lambda: runner(c, "pg_cron", other) != old)
+    poll("the job's end", lambda: not c.execute(old, running))
+    c.execute(old, "SELECT cron.unschedule('long')")
+
+
 @long_test
 def a_runner_that_wakes_up_does_not_repeat_the_minute(c):
     install(c)
     old = runner(c, "pg_cron")
     schedule(c, old % 3 + 1, "tick", "* * * * *")
     equal(await_run(c, 1, "tick", 0), c.servers[old].port)
-    restarts = c.log(old).count("another node has taken over")
+    scheduler = scheduler_pid(c, old)
     with failed(c, old, "stall") as other:
         await_run(c, other, "tick", time.time())
-    poll("the old scheduler's exit",
-         lambda: c.log(old).count("another node has taken over") > restarts)
+    poll("the old scheduler's exit", lambda: f"(PID {scheduler}) exited" in c.log(old))
     equal(c.execute(old, "SELECT count(*), count(DISTINCT date_trunc('minute', at)) FROM ran"
                          " WHERE job = 'tick'"), [("2", "2")])
     c.execute(old, "SELECT cron.unschedule('tick')")

@@ -149,6 +149,26 @@ static void set_run_id(Datum id)
 	DirectFunctionCall2(setval_oid, ObjectIdGetDatum(cron_relation("runid_seq")), id);
 }
 
+/* The new runner would not wait for these jobs before it runs them again. */
+static void end_running_jobs(void)
+{
+	internal_run("SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_get_activity(NULL)"
+				 " WHERE 'pg_cron' IN (application_name, backend_type)",
+				 NULL);
+}
+
+/* The previous scheduler may have failed before it noticed a takeover, as in a conflict with it. */
+static void end_previous_jobs(void)
+{
+	static bool has_ended = false;
+
+	if (!has_ended && serving_check().ready)
+	{
+		end_running_jobs();
+		has_ended = true;
+	}
+}
+
 static bool may_start(void)
 {
 	bool is_null;
@@ -164,7 +184,10 @@ static bool may_start(void)
 					 " EXCEPT SELECT host, port FROM nodedb.cron_servers ON CONFLICT DO NOTHING",
 					 ARGUMENTS(OWN_ADDRESS));
 	if (!runner_poll(&runner, true))
+	{
+		end_previous_jobs();
 		return false;
+	}
 	read_know_schema();
 	/* Like pg_cron, take a difference of more than three hours as a correction of the clock. */
 	if (!runner_holds(runner.work, runner.term, false) ||
@@ -194,10 +217,7 @@ static void check_scheduler_commit(void *arg)
 	starts_run = LockAcquire(&tag, RowExclusiveLock, false, false) != LOCKACQUIRE_OK;
 	if (!runner_holds(runner.work, runner.term, starts_run))
 	{
-		/* The new runner would not wait for these jobs before it runs them again. */
-		internal_run("SELECT pg_terminate_backend(pid) FROM pg_catalog.pg_stat_get_activity(NULL)"
-					 " WHERE 'pg_cron' IN (application_name, backend_type)",
-					 NULL);
+		end_running_jobs();
 		standby_restart("another node has taken over");
 	}
 	if (!starts_run)
