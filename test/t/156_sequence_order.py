@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, skip, test
 from postgres import BIN
-from scenario import Session, make, wait_until_blocked
+from scenario import Session, make, release, stopped, wait_until_blocked
 
 # A failover leaves a gap, so a busy machine must not cause one.
 setup(nodes=3, conf=["nodedb.max_leased_sequences = 16", "nodedb.election_timeout = 5000"])
@@ -243,6 +243,29 @@ def leases_do_not_abort_alter_sequence(c):
             for client in first, second:
                 client.connection.cancel()
         equal((first.end(), second.end()), ("57014", "57014"))
+
+
+@test
+def last_value_follows_a_sequence_that_replaces_another(c):
+    """The worker reads the new row before the commit has invalidated its caches."""
+    create = "CREATE SEQUENCE replaced CACHE 20; SELECT nextval('replaced')"
+    worker_has_run = """SELECT FROM pg_stat_activity worker, pg_stat_activity session
+        WHERE worker.backend_type = 'nodedb leases' AND worker.datid = session.datid
+        AND session.pid = $1 AND worker.state = 'idle'
+        AND worker.state_change > session.query_start"""
+
+    def await_local_sequence():
+        poll("last_value", lambda: c.value(1, "SELECT is_called FROM replaced") == "t")
+
+    c.execute(1, create)
+    await_local_sequence()
+    with Session(c, 1, "SET nodedb.stop_at = 'before-advance'") as migration:
+        migration.start("DROP SEQUENCE replaced;" + create)
+        stopped(c, 1, "before-advance", migration.pid)
+        poll("the worker", lambda: c.execute(1, worker_has_run, migration.pid, consistency="local"))
+        release(c, 1, "before-advance")
+        equal(migration.end(), "ok")
+    await_local_sequence()
 
 
 def restart_lease_workers(c):

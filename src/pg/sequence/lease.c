@@ -27,7 +27,7 @@
 
 /* ---- questions ---- */
 
-Oid sequence_named(const char *schema, const char *name)
+static Oid sequence_named(const char *schema, const char *name)
 {
 	Oid namespace = get_namespace_oid(schema, true);
 	Oid sequence = OidIsValid(namespace) ? get_relname_relid(name, namespace) : InvalidOid;

@@ -242,10 +242,6 @@ extern void row_rename_schema(const char *schema, const char *new_schema);
 /* Give a sequence that has moved but has no row its row; true when it was done. */
 extern bool row_adopt(const SequenceInfo *info);
 
-/* ---- lease.c ---- */
-/* Returns InvalidOid if no sequence has this name. */
-extern Oid	sequence_named(const char *schema, const char *name);
-
 /* ---- upkeep.c: each call does a part of the job, and says in `work` whether more is left ---- */
 extern void upkeep_follow(MemoryContext context, SequenceWork *work);
 extern void upkeep_adopt(MemoryContext context, SequenceWork *work);

@@ -27,10 +27,8 @@
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "storage/lmgr.h"
-#include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
-#include "utils/syscache.h"
 
 #define SLICE_MS 20
 
@@ -84,15 +82,15 @@ static TransactionId read_below = InvalidTransactionId; /* rows of older transac
 
 static void note_row(uint64 row)
 {
-	Oid sequence = sequence_named(internal_text(row, 1), internal_text(row, 2));
 	bool isnull;
-	SequencePosition position = {.last = DatumGetInt64(internal_value(row, 3, &isnull)),
-								 .called = DatumGetBool(internal_value(row, 4, &isnull))};
-	int64 generation = DatumGetInt64(internal_value(row, 5, &isnull));
+	SequencePosition position = {.last = DatumGetInt64(internal_value(row, 1, &isnull)),
+								 .called = DatumGetBool(internal_value(row, 2, &isnull))};
+	int64 generation = DatumGetInt64(internal_value(row, 3, &isnull));
+	Oid sequence = DatumGetObjectId(internal_value(row, 4, &isnull));
 	Followed *entry;
 	bool found;
 
-	if (!OidIsValid(sequence))
+	if (isnull)
 		return;
 	entry = hash_search(followed, &sequence, HASH_ENTER, &found);
 	if (found && entry->position.last == position.last &&
@@ -106,20 +104,28 @@ static void note_row(uint64 row)
 	add_to_backlog(&behind, sequence);
 }
 
-/* A new worker reads all rows. The latest changes are the likeliest to need it, so they come last. */
+/*
+ * A new worker reads all rows. The latest changes are the likeliest to need it, so they come last.
+ * The query resolves the names itself, because a commit wakes the worker before it invalidates caches.
+ */
 static void list_behind(void *arg)
 {
-	TransactionId first = read_below;
+	TransactionId horizon = GetActiveSnapshot()->xmin;
 
 	if (!OidIsValid(row_table()))
 		return;
-	read_below = GetActiveSnapshot()->xmin;
-	internal_run("SELECT schema, name, last_value, is_called, generation FROM nodedb.sequences"
-				 " WHERE pg_catalog.age(xmin) <= pg_catalog.age($1)"
-				 " ORDER BY pg_catalog.age(xmin) DESC",
-				 ARGUMENTS({XIDOID, TransactionIdGetDatum(first)}));
+	internal_run(
+		"SELECT last_value, is_called, generation, (SELECT c.oid FROM pg_catalog.pg_class c"
+		" WHERE c.relkind = 'S' AND c.relname = s.name::pg_catalog.name COLLATE \"C\""
+		" AND c.relnamespace = (SELECT n.oid FROM pg_catalog.pg_namespace n"
+		" WHERE n.nspname = s.schema::pg_catalog.name COLLATE \"C\"))"
+		" FROM nodedb.sequences s"
+		" WHERE pg_catalog.age(xmin) <= pg_catalog.age($1)"
+		" ORDER BY pg_catalog.age(xmin) DESC",
+		ARGUMENTS({XIDOID, TransactionIdGetDatum(read_below)}));
 	for (uint64 row = 0; row < SPI_processed; row++)
 		note_row(row);
+	read_below = horizon;
 }
 
 /* A worker that has just started must not write WAL for every sequence of its database. */
@@ -156,25 +162,13 @@ static bool follow(void *arg)
 	return is_free;
 }
 
-/* Rows that were read may belong to other sequences now. */
-static void forget_read_rows(Datum arg, int cache, uint32 hash)
-{
-	read_below = InvalidTransactionId;
-}
-
 void upkeep_follow(MemoryContext context, SequenceWork *work)
 {
 	if (followed == NULL)
-	{
 		followed = hash_table_create("nodedb local sequences", 64, sizeof(Oid), sizeof(Followed),
 									 TopMemoryContext);
-		CacheRegisterSyscacheCallback(RELNAMENSP, forget_read_rows, (Datum) 0);
-		CacheRegisterSyscacheCallback(NAMESPACENAME, forget_read_rows, (Datum) 0);
-	}
 	if (table_take_rows_changed() || !behind.is_listed)
 		behind.is_listed = background_try_queries(list_behind, NULL, context);
-	if (!behind.is_listed)
-		read_below = InvalidTransactionId;
 	work_off(&behind, follow, context, work);
 }
 
