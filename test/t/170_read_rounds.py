@@ -429,23 +429,34 @@ def level_transaction_takes_a_new_round_after_a_lock(c):
 
 
 @test
-def a_function_takes_a_new_round_after_a_lock_wait(c):
-    """Its STABLE caller keeps the statement's snapshot."""
-    make(c, """
-        CREATE FUNCTION far_after(locking text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
-            PERFORM FROM far; EXECUTE locking; RETURN (SELECT v FROM far WHERE id = 1); END $$;
-        CREATE FUNCTION far_before() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN
-            RETURN (SELECT v FROM far WHERE id = 1); END $$""")
-    for locking in "SELECT FROM mutex FOR UPDATE", "SELECT pg_advisory_xact_lock(1)":
-        with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
-            holder.execute("BEGIN;" + locking)
-            session.send(f"SELECT far_after('{locking}'), far_before()")
-            wait_until_waiting(c, FOLLOWER, session, "Lock")
-            with paused(c, FOLLOWER, "applier"):
-                new = int(increment(c, LEADER, "far"))
-                holder.execute("ROLLBACK")
-                wait_until_waiting(c, FOLLOWER, session)
-            equal(session.result(), [(str(new), str(new - 1))], locking)
+def a_search_for_children_takes_a_new_round_after_a_lock_wait(c):
+    """The child is in group 2, so the lock's index does not cover its change."""
+    make(c, "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE child (id int)",
+         "SELECT nodedb.place_table('child', 2)",
+         "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES parent",
+         "INSERT INTO parent VALUES (1); INSERT INTO child VALUES (1)")
+    with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
+        holder.execute("BEGIN; SELECT FROM parent FOR KEY SHARE")
+        session.send("DO 'BEGIN PERFORM FROM child; DELETE FROM parent; END'")
+        wait_until_waiting(c, FOLLOWER, session, "Lock")
+        with paused(c, FOLLOWER, "applier"):
+            overtake(c, LEADER, "UPDATE child SET id = NULL")
+            holder.execute("ROLLBACK")
+            wait_until_waiting(c, FOLLOWER, session)
+        equal(outcome(session), "ok")
+
+
+@test
+def a_stable_function_keeps_its_snapshot_after_a_lock_wait(c):
+    make(c, """CREATE FUNCTION growth() RETURNS int STABLE LANGUAGE plpgsql AS $$
+        DECLARE old int := (SELECT v FROM item WHERE id = 1);
+        BEGIN PERFORM FROM mutex; RETURN (SELECT v FROM item WHERE id = 1) - old; END $$""")
+    with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
+        holder.execute("BEGIN; LOCK mutex; UPDATE item SET v = v + 1")
+        session.send("DO 'BEGIN ASSERT growth() = 0; END'")
+        wait_until_waiting(c, FOLLOWER, session, "Lock")
+        holder.execute("COMMIT")
+        equal(outcome(session), "ok")
 
 
 @test

@@ -4,8 +4,7 @@
  * What waits, once nodedb.read_consistency asks for it:
  *   READ COMMITTED    a statement that reads a distributed or partitioned table, or calls a function that may read one under the statement's own
  *                     snapshot (not VOLATILE). Once per client message and transaction: queries nested in functions, triggers and foreign key
- *                     checks wait when nothing around them has, and share that wait until the transaction waits for a lock.
- *                     A query nested under the snapshot of a statement that has read nothing
+ *                     checks wait when nothing around them has, and share that wait. A query nested under the snapshot of a statement that has read nothing
  *                     distributed (an IMMUTABLE function of an index, a CHECK or a trigger of an INSERT) reads under a newer one than that statement.
  *   REPEATABLE READ   the transaction's first query: it fixes the snapshot of all. Outside a block or a procedure only when it, or what it calls, reads
  *                     something distributed.
@@ -385,7 +384,6 @@ concerned(void)
 bool
 read_has_waited(const ReadGroups *groups)
 {
-	read_rounds_notice_lock_waits();
 	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups) &&
 		(nodedb_read_consistency != READ_TRANSACTION || read_rounds_cover(groups));
 }
@@ -483,6 +481,18 @@ is_new_enough(QueryDesc *query, const ReadGroups *groups)
 	return true;
 }
 
+/* A child may have got another parent during a lock wait. Other queries keep the wait, because a STABLE function must keep its snapshot. */
+static void
+forget_waits_before_search(const QueryDesc *query)
+{
+	static uint64 searched_epoch = 0;
+
+	if (!foreign_key_query_searches_children(query->plannedstmt) || searched_epoch == read_rounds_lock_wait_epoch())
+		return;
+	searched_epoch = read_rounds_lock_wait_epoch();
+	read_forget_waits();
+}
+
 void
 read_before_statement(QueryDesc *query, bool must_read)
 {
@@ -490,6 +500,7 @@ read_before_statement(QueryDesc *query, bool must_read)
 	bool		renewable;
 	bool		waited;
 
+	forget_waits_before_search(query);
 	if (is_new_enough(query, &groups) || !read_wanted() || (!must_read && !read_plan_groups(query, &groups)) ||
 		is_new_enough(query, &groups))
 		return;
