@@ -229,6 +229,10 @@ void copy_order_note_buffer(Relation rel, const CopyLines *lines)
 {
 }
 
+void read_cascade_note_change(Relation rel)
+{
+}
+
 void copy_order_before_removal(Relation rel)
 {
 }
