@@ -447,16 +447,60 @@ def a_search_for_children_takes_a_new_round_after_a_lock_wait(c):
 
 
 @test
+def a_function_takes_a_new_round_after_a_lock(c):
+    """Its STABLE caller keeps the statement's snapshot."""
+    make(c, """
+        CREATE FUNCTION far_after(locking text) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM FROM far; EXECUTE locking; RETURN (SELECT v FROM far WHERE id = 1); END $$;
+        CREATE FUNCTION far_before() RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN
+            RETURN (SELECT v FROM far WHERE id = 1); END $$""")
+    for locking in "SELECT FROM mutex FOR UPDATE", "SELECT pg_advisory_xact_lock(1)":
+        with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
+            holder.execute("BEGIN;" + locking)
+            session.send(f"SELECT far_after('{locking}'), far_before()")
+            wait_until_waiting(c, FOLLOWER, session, "Lock")
+            with paused(c, FOLLOWER, "applier"):
+                new = int(increment(c, LEADER, "far"))
+                holder.execute("ROLLBACK")
+                wait_until_waiting(c, FOLLOWER, session)
+            equal(session.result(), [(str(new), str(new - 1))], locking)
+
+
+@test
 def a_stable_function_keeps_its_snapshot_after_a_lock_wait(c):
-    make(c, """CREATE FUNCTION growth() RETURNS int STABLE LANGUAGE plpgsql AS $$
-        DECLARE old int := (SELECT v FROM item WHERE id = 1);
-        BEGIN PERFORM FROM mutex; RETURN (SELECT v FROM item WHERE id = 1) - old; END $$""")
-    with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
-        holder.execute("BEGIN; LOCK mutex; UPDATE item SET v = v + 1")
-        session.send("DO 'BEGIN ASSERT growth() = 0; END'")
-        wait_until_waiting(c, FOLLOWER, session, "Lock")
-        holder.execute("COMMIT")
-        equal(outcome(session), "ok")
+    """Each of the two lock waits ends with a change of the row that the function reads."""
+    make(c, """
+        CREATE TABLE grown (v int);
+        CREATE TABLE looked_at (v int);
+        CREATE FUNCTION pass(gate int) RETURNS void LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM pg_advisory_xact_lock(gate); INSERT INTO looked_at VALUES (0); END $$;
+        CREATE FUNCTION look() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN
+            PERFORM FROM item; RETURN NEW; END $$;
+        CREATE FUNCTION growth() RETURNS int STABLE LANGUAGE plpgsql AS $$
+            DECLARE old int; passed text;
+            BEGIN
+                passed := pass(1); old := (SELECT v FROM item WHERE id = 1);
+                passed := pass(2); RETURN (SELECT v FROM item WHERE id = 1) - old;
+            END $$;
+        CREATE FUNCTION check_growth() RETURNS trigger STABLE LANGUAGE plpgsql AS $$ BEGIN
+            ASSERT growth() = 0; RETURN NEW; END $$;
+        CREATE TRIGGER look BEFORE INSERT ON looked_at FOR EACH ROW EXECUTE FUNCTION look();
+        CREATE TRIGGER growth BEFORE INSERT ON grown FOR EACH ROW
+            EXECUTE FUNCTION check_growth()""")
+    blocked = "SELECT 1 FROM pg_locks WHERE pid = $1 AND objid = $2 AND NOT granted"
+    outcomes = {}
+    for level in "strong", "transaction", "fenced":
+        for caller in "DO 'BEGIN ASSERT growth() = 0; END'", "INSERT INTO grown VALUES (1)":
+            with c.connect(FOLLOWER) as holder, c.connect(FOLLOWER) as session:
+                holder.execute("SELECT pg_advisory_lock(1), pg_advisory_lock(2)")
+                session.execute("SET nodedb.read_consistency = " + level)
+                session.send(caller)
+                for gate in 1, 2:
+                    poll("the lock wait", lambda: local(c, FOLLOWER, blocked, session.pid, gate))
+                    holder.execute("UPDATE item SET v = v + 1")
+                    holder.execute("SELECT pg_advisory_unlock($1)", gate)
+                outcomes[level, caller] = outcome(session)
+    equal({case: error for case, error in outcomes.items() if error != "ok"}, {})
 
 
 @test

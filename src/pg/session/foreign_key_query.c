@@ -16,13 +16,10 @@
 #include "optimizer/optimizer.h"
 
 /* PostgreSQL keeps this in es_top_eflags, where it adds EXEC_FLAG_SKIP_TRIGGERS for most SELECTs. */
-#define EXEC_FLAG_FOREIGN_KEY_CHECK (1 << 30)
-/* A plan has this mark in the place of a ForeignKeyQuery. */
-#define MAY_BE_CASCADE (-1)
+#define EXEC_FLAG_FOREIGN_KEY (1 << 30)
 
 /* Only for a query that has no EState yet. Every start sets it, so an error need not reset it. */
-static const PlannedStmt *starting_check;
-static const PlannedStmt *starting_cascade;
+static const PlannedStmt *starting_plan;
 
 /* The left operand is the referenced key, which is a parameter if children are searched. */
 static ForeignKeyQuery classify_query(const Query *query)
@@ -51,7 +48,8 @@ static bool is_change_without_rule(const Query *query)
 /* The planner may swap the operands. It clears coltypes, and nothing reads that field afterward. */
 PlannedStmt *foreign_key_query_plan(Query *query, PlannerCall *call)
 {
-	int kind = is_change_without_rule(query) ? MAY_BE_CASCADE : (int) classify_query(query);
+	ForeignKeyQuery kind =
+		is_change_without_rule(query) ? FOREIGN_KEY_CASCADE : classify_query(query);
 	PlannedStmt *plan = planner_next(query, call);
 
 	if (kind != FOREIGN_KEY_NONE)
@@ -59,46 +57,43 @@ PlannedStmt *foreign_key_query_plan(Query *query, PlannerCall *call)
 	return plan;
 }
 
-static bool may_be_cascade(const PlannedStmt *plan)
+/* The planner's mark. A rule's action, or a plan made in another security context, has none. */
+static ForeignKeyQuery marked_kind(const PlannedStmt *plan)
 {
-	return (plan->commandType == CMD_UPDATE || plan->commandType == CMD_DELETE) &&
-		   linitial_node(RangeTblEntry, plan->rtable)->rtekind == RTE_RELATION &&
-		   list_member_int(linitial_node(RangeTblEntry, plan->rtable)->coltypes, MAY_BE_CASCADE);
+	const RangeTblEntry *table = linitial_node(RangeTblEntry, plan->rtable);
+
+	return table->coltypes != NIL ? (ForeignKeyQuery) linitial_int(table->coltypes)
+								  : FOREIGN_KEY_NONE;
+}
+
+static bool locks_key_or_changes(const PlannedStmt *plan)
+{
+	if (plan->commandType == CMD_UPDATE || plan->commandType == CMD_DELETE)
+		return true;
+	return plan->rowMarks != NIL &&
+		   linitial_node(PlanRowMark, plan->rowMarks)->strength == LCS_FORKEYSHARE;
 }
 
 void foreign_key_query_executor_start(QueryDesc *query, const ExecutorCall *call)
 {
-	const PlannedStmt *outer = starting_check;
-	const PlannedStmt *outer_cascade = starting_cascade;
-	bool is_internal = (call->eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0 &&
-					   query->dest->mydest == DestSPI && InNoForceRLSOperation();
-	const List *locks = query->plannedstmt->rowMarks;
+	const PlannedStmt *outer = starting_plan;
 	ExecutorCall marked = *call;
 
-	starting_check = NULL;
-	starting_cascade =
-		is_internal && may_be_cascade(query->plannedstmt) ? query->plannedstmt : NULL;
-	if (is_internal && locks != NIL &&
-		linitial_node(PlanRowMark, locks)->strength == LCS_FORKEYSHARE)
+	starting_plan = NULL;
+	if ((call->eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0 && query->dest->mydest == DestSPI &&
+		InNoForceRLSOperation() && locks_key_or_changes(query->plannedstmt))
 	{
-		starting_check = query->plannedstmt;
-		marked.eflags |= EXEC_FLAG_FOREIGN_KEY_CHECK;
+		starting_plan = query->plannedstmt;
+		marked.eflags |= EXEC_FLAG_FOREIGN_KEY;
 	}
 	executor_next(query, &marked);
-	starting_check = outer;
-	starting_cascade = outer_cascade;
-}
-
-bool foreign_key_query_searches_children(const PlannedStmt *plan)
-{
-	return plan == starting_cascade || foreign_key_query(plan, NULL) == FOREIGN_KEY_CHILDREN;
+	starting_plan = outer;
 }
 
 ForeignKeyQuery foreign_key_query(const PlannedStmt *plan, const EState *estate)
 {
-	bool is_check = estate != NULL ? (estate->es_top_eflags & EXEC_FLAG_FOREIGN_KEY_CHECK) != 0
-								   : plan == starting_check;
-	const List *kind = is_check ? linitial_node(RangeTblEntry, plan->rtable)->coltypes : NIL;
+	bool is_internal = estate != NULL ? (estate->es_top_eflags & EXEC_FLAG_FOREIGN_KEY) != 0
+									  : plan == starting_plan;
 
-	return kind != NIL ? (ForeignKeyQuery) linitial_int(kind) : FOREIGN_KEY_NONE;
+	return is_internal ? marked_kind(plan) : FOREIGN_KEY_NONE;
 }

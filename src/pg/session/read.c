@@ -4,7 +4,8 @@
  * What waits, once nodedb.read_consistency asks for it:
  *   READ COMMITTED    a statement that reads a distributed or partitioned table, or calls a function that may read one under the statement's own
  *                     snapshot (not VOLATILE). Once per client message and transaction: queries nested in functions, triggers and foreign key
- *                     checks wait when nothing around them has, and share that wait. A query nested under the snapshot of a statement that has read nothing
+ *                     checks wait when nothing around them has, and share that wait until the transaction waits for a lock.
+ *                     A query nested under the snapshot of a statement that has read nothing
  *                     distributed (an IMMUTABLE function of an index, a CHECK or a trigger of an INSERT) reads under a newer one than that statement.
  *   REPEATABLE READ   the transaction's first query: it fixes the snapshot of all. Outside a block or a procedure only when it, or what it calls, reads
  *                     something distributed.
@@ -384,6 +385,7 @@ concerned(void)
 bool
 read_has_waited(const ReadGroups *groups)
 {
+	read_rounds_notice_lock_waits();
 	return waited_lxid == pg_lxid(MyProc) && waited_message == GetCurrentStatementStartTimestamp() && read_groups_within(groups, &waited_groups) &&
 		(nodedb_read_consistency != READ_TRANSACTION || read_rounds_cover(groups));
 }
@@ -481,18 +483,6 @@ is_new_enough(QueryDesc *query, const ReadGroups *groups)
 	return true;
 }
 
-/* A child may have got another parent during a lock wait. Other queries keep the wait, because a STABLE function must keep its snapshot. */
-static void
-forget_waits_before_search(const QueryDesc *query)
-{
-	static uint64 searched_epoch = 0;
-
-	if (!foreign_key_query_searches_children(query->plannedstmt) || searched_epoch == read_rounds_lock_wait_epoch())
-		return;
-	searched_epoch = read_rounds_lock_wait_epoch();
-	read_forget_waits();
-}
-
 void
 read_before_statement(QueryDesc *query, bool must_read)
 {
@@ -500,7 +490,9 @@ read_before_statement(QueryDesc *query, bool must_read)
 	bool		renewable;
 	bool		waited;
 
-	forget_waits_before_search(query);
+	/* A STABLE function keeps the snapshot of its first query, even after a lock wait or in a later message (Bind, then Execute). */
+	if (read_snapshot_is_marked(query->snapshot) || read_use_stand_in(query))
+		return;
 	if (is_new_enough(query, &groups) || !read_wanted() || (!must_read && !read_plan_groups(query, &groups)) ||
 		is_new_enough(query, &groups))
 		return;
@@ -508,12 +500,7 @@ read_before_statement(QueryDesc *query, bool must_read)
 	if (read_change_is_early(query, must_read || !renewable) || (!must_read && renewable && (read_own_suffices(query) || read_parent_is_early(query))))
 		return;
 	if (!renewable)
-	{
-		/* Nested under the snapshot of an outer query that has waited, in an earlier message (Bind, then Execute): it reads what that one reads. */
-		if (read_snapshot_is_marked(query->snapshot))
-			return;
 		groups = READ_ALL_GROUPS;	/* one stand-in for all that follows under the outer snapshot */
-	}
 	waited = read_has_waited(&groups) && !read_fences(&groups);
 	switch (waited ? READ_RENEW : wait_for(&groups, read_may_let_go(query)))
 	{
@@ -522,9 +509,9 @@ read_before_statement(QueryDesc *query, bool must_read)
 			return;
 		case READ_RENEW:
 			if (renewable)
-				read_renew_statement(query, !waited);
+				read_renew_statement(query);
 			else
-				read_stand_in(query, !waited);
+				read_create_stand_in(query);
 			if (!waited)
 				read_snapshot_keep(query->snapshot);
 			commit_fence_leave();
@@ -804,7 +791,8 @@ must_wait_again(const QueryDesc *query, bool renewable)
 		return false;
 	if (!IsolationUsesXactSnapshot() && read_view_is_needed())
 		return renewable && (view == NULL || !view->all_groups);
-	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) : renewable && !read_has_waited(&all) && read_wanted();
+	return IsolationUsesXactSnapshot() ? settled_lxid != pg_lxid(MyProc) :
+		renewable && !read_snapshot_is_marked(query->snapshot) && !read_has_waited(&all) && read_wanted();
 }
 
 static void
@@ -939,7 +927,8 @@ repeat_foreign_key_check(QueryDesc *query, const ExecutorCall *call, bool is_ear
 
 	if (view != NULL && (view->node != 0 || view->cluster != NULL))
 		return;					/* it was a strong read */
-	if (query->estate->es_processed != 0 || foreign_key_query(query->plannedstmt, query->estate) == FOREIGN_KEY_NONE || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
+	if (query->estate->es_processed != 0 || query->operation != CMD_SELECT ||
+		foreign_key_query(query->plannedstmt, query->estate) == FOREIGN_KEY_NONE || IsolationUsesXactSnapshot() || !concerned() || !read_wanted() ||
 		!read_plan_groups(query, &groups))
 		return;
 	read_rounds_expire_earlier();

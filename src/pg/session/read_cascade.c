@@ -73,6 +73,13 @@ static ReadView *kept_view(void)
 	return kept_id != 0 ? read_view_find(kept_id) : NULL;
 }
 
+static bool searches_children(const QueryDesc *query)
+{
+	ForeignKeyQuery kind = foreign_key_query(query->plannedstmt, NULL);
+
+	return kind == FOREIGN_KEY_CHILDREN || kind == FOREIGN_KEY_CASCADE;
+}
+
 void read_cascade_note_change(Relation rel)
 {
 	const ReadView *view = kept_view();
@@ -90,7 +97,7 @@ void read_cascade_keep(const QueryDesc *query, ReadView *view, uint64 schema_ind
 	static MemoryContextCallback callback = {.func = at_message_end};
 
 	if (view->cluster == NULL || IsolationUsesXactSnapshot() || MyBackendType != B_BACKEND ||
-		MessageContext == NULL || !foreign_key_query_searches_children(query->plannedstmt))
+		MessageContext == NULL || !searches_children(query))
 		return;
 	forget_view();
 	if (!awaits_message_end)
@@ -136,11 +143,11 @@ ReadView *read_cascade_share(QueryDesc *query, const Bitmapset *groups)
 {
 	ReadView *view = kept_view();
 
-	if (view == NULL || !foreign_key_query_searches_children(query->plannedstmt) ||
-		is_outdated(view) || !bms_equal(groups, view->groups) || may_have_newer_parent(query))
+	if (view == NULL || !searches_children(query) || is_outdated(view) ||
+		!bms_equal(groups, view->groups) || may_have_newer_parent(query))
 		return NULL;
 	shared->search_count++;
-	view->is_shared = true;
+	view->is_reused = true;
 	if (view->snapshot != NULL)
 		read_replace_snapshot(query, view->snapshot);
 	return view;
@@ -155,7 +162,7 @@ bool read_cascade_is_shared_check(const QueryDesc *query)
 	if (foreign_key_query(query->plannedstmt, query->estate) != FOREIGN_KEY_CHILDREN)
 		return false;
 	view = read_view_of(query->snapshot);
-	return view != NULL && view->is_shared;
+	return view != NULL && view->is_reused;
 }
 
 static bool discard_row(TupleTableSlot *slot, DestReceiver *self)

@@ -268,8 +268,8 @@ extern Portal read_command_portal(void);
 
 /* ---- read_snapshot.c ---- */
 
-/* READ COMMITTED: exchange the query's snapshot for a new one, or else for the kept one; only if read_is_renewable(). */
-extern void read_renew_statement(QueryDesc *query, bool anew);
+/* READ COMMITTED: exchange the query's snapshot for a new one; only if read_is_renewable(). */
+extern void read_renew_statement(QueryDesc *query);
 /* Give the query a copy of `source`, or a new snapshot if that is NULL, at any isolation level. */
 extern void read_replace_snapshot(QueryDesc *query, Snapshot source);
 /* A copy that is not registered. Registering or pushing it makes another copy. */
@@ -298,10 +298,12 @@ extern bool read_snapshot_is_marked(Snapshot s);
 extern void read_snapshot_keep(Snapshot s);
 extern bool read_snapshot_is_old(Snapshot s);
 /*
- * READ COMMITTED: a query nested under the snapshot of an outer one that has read nothing distributed reads under another: a new one, or the one that was kept, so that all that is nested
- * there reads the same.
+ * READ COMMITTED: a query nested under the snapshot of an outer one that has read nothing distributed
+ * gets a new snapshot, the stand-in. Call this after a wait for all groups.
  */
-extern void read_stand_in(QueryDesc *query, bool anew);
+extern void read_create_stand_in(QueryDesc *query);
+/* If the query's snapshot has a stand-in, give the query that one and return true. */
+extern bool read_use_stand_in(QueryDesc *query);
 /* Call this after LOCK TABLE, which can assign a transaction ID before the first snapshot. */
 extern void read_snapshot_note_early_xid(void);
 /* Whether a SERIALIZABLE transaction may have written. PostgreSQL's SSI ties its writes to its snapshot. */

@@ -51,7 +51,6 @@ static struct
 } last;
 
 static NdNodeId reading_node;
-static bool has_read_remotely;
 static bool has_chosen_round;
 static uint64 noticed_moves; /* replicas_change_count() */
 static LocalTransactionId current_lxid;
@@ -105,7 +104,6 @@ static void notice_events(void)
 
 void read_order_note_node(NdNodeId node)
 {
-	has_read_remotely |= node != nodedb_shared->self;
 	notice_events();
 	if ((reading_node != 0 && reading_node != node) || node == READ_MANY_NODES)
 	{
@@ -119,7 +117,6 @@ void read_order_note_change(NdNodeId node)
 {
 	notice_events();
 	changed_node = changed_node == 0 || changed_node == node ? node : READ_MANY_NODES;
-	has_read_remotely |= node != nodedb_shared->self;
 }
 
 /* changed_node is noted when a statement starts, but its changes can end up on another replica. */
@@ -132,8 +129,6 @@ bool read_order_changed_elsewhere(NdNodeId node)
 void read_order_note_lock(void)
 {
 	last.lock = ++event_count;
-	if (has_read_remotely)
-		read_forget_waits();
 }
 
 void read_order_note_token(void)

@@ -15,7 +15,8 @@
  * 2. If the transaction may have updated or deleted a row on another node, a foreign key's query
  *    is a strong read that began after the change, at every level. The lock on a parent row makes
  *    only the parent's node catch up, so another node could still lack a new child. A search for
- *    children may ignore the changes of tables that it cannot be about (read_cascade.c).
+ *    children may ignore changes to tables that the searched table does not reference
+ *    (read_cascade.c).
  * 3. A transaction has a part in every group that a foreign key's query has read, even if it found
  *    no row there. Otherwise a snapshot could show the deletion of a parent without the earlier
  *    deletion of its child, and a dump or VALIDATE CONSTRAINT would find an orphan. A check in a

@@ -14,6 +14,7 @@
  *    back sees every commit that was acknowledged before that read.
  * 2. At level "transaction", a statement that begins after a lock wait, after LOCK TABLE or after an
  *    advisory lock was granted uses a round that began later.
+ * 3. At every level, such a statement does not share an earlier wait of its client message.
  */
 #include "read_internal.h"
 
@@ -44,6 +45,7 @@ static bool has_rounds(void)
 void read_rounds_expire(void)
 {
 	read_order_note_lock();
+	read_forget_waits();
 	if (!has_rounds() || read_bug == READ_BUG_NO_EXPIRY)
 		return;
 	for (NdGroupId g = 1; g < read_groups(); g++)

@@ -8,7 +8,7 @@
  * 1. The active snapshot's place on the stack, its level and its reference counts are afterwards as the callers expect to find them.
  * 2. SERIALIZABLE: PostgreSQL's SSI forgets the old snapshot with all that was noted for it.
  * 3. A snapshot that somebody else may have read under is left alone: the caller turns that into an error, or the nested query gets a stand-in.
- * 4. All that is nested under one snapshot in one client message reads under one stand-in.
+ * 4. All that is nested under one snapshot reads under one stand-in.
  */
 #include "read_internal.h"
 
@@ -76,33 +76,51 @@ overwrite_snapshot(Snapshot s, Snapshot source, uint32 view_id)
 	s->takenDuringRecovery = source->takenDuringRecovery;
 }
 
-typedef struct Overwritten
+/* Nothing reports the end of a snapshot, so each of these is freed when a snapshot at the same address needs another. */
+typedef struct Attachments
 {
 	Snapshot	address;
-	Snapshot	contents;		/* owns the arrays of transaction IDs */
-} Overwritten;
+	Snapshot	contents;		/* owns the arrays of transaction IDs of an overwritten snapshot */
+	Snapshot	stand_in;		/* unregistered: the snapshot is older, and keeps back what both need */
+} Attachments;
 
-/* Nothing reports the end of a snapshot, so its new contents are freed when its address is used again. */
+static Attachments *
+attachments_of(Snapshot s)
+{
+	static HTAB *attachments;	/* in TopTransactionContext */
+	static LocalTransactionId attachments_lxid = InvalidLocalTransactionId;
+	Attachments *entry;
+	bool		found;
+
+	if (attachments_lxid != pg_lxid(MyProc))
+	{
+		HASHCTL		options = {.keysize = sizeof(Snapshot), .entrysize = sizeof(Attachments), .hcxt = TopTransactionContext};
+
+		attachments = hash_create("nodedb snapshot attachments", 8, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+		attachments_lxid = pg_lxid(MyProc);
+	}
+	entry = hash_search(attachments, &s, HASH_ENTER, &found);
+	if (!found)
+		*entry = (Attachments) {.address = s};
+	return entry;
+}
+
+static Snapshot
+attach_copy(Snapshot *attachment, Snapshot source)
+{
+	Snapshot	copy = read_snapshot_copy(source, TopTransactionContext);
+
+	if (*attachment != NULL)
+		pfree(*attachment);
+	*attachment = copy;
+	return copy;
+}
+
 static void
 overwrite_with_copy(Snapshot s, Snapshot source)
 {
-	static HTAB *overwritten;	/* in TopTransactionContext */
-	static LocalTransactionId overwritten_lxid = InvalidLocalTransactionId;
-	Snapshot	contents = read_snapshot_copy(source, TopTransactionContext);
-	Overwritten *entry;
-	bool		found;
+	Snapshot	contents = attach_copy(&attachments_of(s)->contents, source);
 
-	if (overwritten_lxid != pg_lxid(MyProc))
-	{
-		HASHCTL		options = {.keysize = sizeof(Snapshot), .entrysize = sizeof(Overwritten), .hcxt = TopTransactionContext};
-
-		overwritten = hash_create("nodedb overwritten snapshots", 8, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-		overwritten_lxid = pg_lxid(MyProc);
-	}
-	entry = hash_search(overwritten, &s, HASH_ENTER, &found);
-	if (found)
-		pfree(entry->contents);
-	entry->contents = contents;
 	overwrite_snapshot(s, contents, contents->speculativeToken);
 }
 
@@ -228,24 +246,32 @@ read_snapshot_is_old(Snapshot s)
 	return !read_snapshot_is_marked(s) && is_kept() && read_snapshot_shows_more(kept.snapshot, s);
 }
 
-/* The queries of a STABLE function that had a stand-in must keep seeing its rows. */
 void
-read_renew_statement(QueryDesc *query, bool anew)
+read_renew_statement(QueryDesc *query)
 {
-	if (anew || !is_kept())
-		exchange_statement(query, NULL);
-	else
-		read_replace_snapshot(query, kept.snapshot);
+	exchange_statement(query, NULL);
 }
 
-void
-read_stand_in(QueryDesc *query, bool anew)
-{
-	CommandId	now = query->snapshot->curcid;
+/* A snapshot with a stand-in has its own address in this field, which MVCC snapshots do not use. So a copy has none. */
+#define STAND_IN_OWNER(snapshot) ((snapshot)->vistest)
 
-	UnregisterSnapshot(query->snapshot);
-	query->snapshot = RegisterSnapshot(anew || !is_kept() ? GetTransactionSnapshot() : kept.snapshot);
-	query->snapshot->curcid = now;
+void
+read_create_stand_in(QueryDesc *query)
+{
+	Snapshot	outer = query->snapshot;
+
+	attach_copy(&attachments_of(outer)->stand_in, GetTransactionSnapshot())->speculativeToken = READ_HAS_WAITED;
+	STAND_IN_OWNER(outer) = (void *) outer;
+	(void) read_use_stand_in(query);
+}
+
+bool
+read_use_stand_in(QueryDesc *query)
+{
+	if (STAND_IN_OWNER(query->snapshot) != (void *) query->snapshot)
+		return false;
+	read_replace_snapshot(query, attachments_of(query->snapshot)->stand_in);
+	return true;
 }
 
 void

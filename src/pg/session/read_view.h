@@ -43,7 +43,7 @@ typedef struct ReadView
 	NdNodeId node; /* all its groups are there, and the branch takes the snapshot */
 	ClusterSnapshot *cluster;
 
-	bool is_shared;			   /* a search for children has reused it (read_cascade.c) */
+	bool is_reused;			   /* a search for children has reused it (read_cascade.c) */
 	bool is_sent;			   /* a branch may hold a snapshot for it */
 	Bitmapset *pinned;		   /* the groups for which a branch is known to */
 	struct ReadView *stand_in; /* for nested queries that read other groups; held by this view */
