@@ -10,8 +10,8 @@
  * first lease starts from the local value too.
  *
  * Invariants:
- * 1. A call works for about SLICE_MS, however many sequences there are, because sessions may be
- *    waiting for leases.
+ * 1. Apart from one query that lists the sequences, a call works for about SLICE_MS, because
+ *    sessions may be waiting for leases.
  * 2. Each sequence has its own transaction, because there can be more of them than locks. A locked
  *    sequence is skipped until a later call.
  */
@@ -47,8 +47,8 @@ static void add_to_backlog(Backlog *backlog, Oid sequence)
 }
 
 /* `handle` gets a pointer to an OID, and returns false if it must be called again later. */
-static void work_off(Backlog *backlog, bool (*handle)(void *), MemoryContext context,
-					 SequenceWork *work)
+static void process_backlog(Backlog *backlog, bool (*handle)(void *), MemoryContext context,
+							SequenceWork *work)
 {
 	uint64 end_ms = monotonic_ms() + SLICE_MS;
 
@@ -78,7 +78,7 @@ typedef struct Followed
 
 static HTAB *followed = NULL;
 static Backlog behind;
-static TransactionId read_below = InvalidTransactionId; /* rows of older transactions were read */
+static TransactionId read_horizon = InvalidTransactionId; /* rows of older transactions were read */
 
 static void note_row(uint64 row)
 {
@@ -122,10 +122,10 @@ static void list_behind(void *arg)
 		" FROM nodedb.sequences s"
 		" WHERE pg_catalog.age(xmin) <= pg_catalog.age($1)"
 		" ORDER BY pg_catalog.age(xmin) DESC",
-		ARGUMENTS({XIDOID, TransactionIdGetDatum(read_below)}));
+		ARGUMENTS({XIDOID, TransactionIdGetDatum(read_horizon)}));
 	for (uint64 row = 0; row < SPI_processed; row++)
 		note_row(row);
-	read_below = horizon;
+	read_horizon = horizon;
 }
 
 /* A worker that has just started must not write WAL for every sequence of its database. */
@@ -137,10 +137,7 @@ static bool local_differs(const SequenceInfo *info, SequencePosition position)
 	return local.last != position.last || local.called != position.called;
 }
 
-/*
- * The row may have changed, or the name may belong to another sequence, since it was read. Another
- * round is then due already.
- */
+/* If the row has changed since it was read, another call is already due. */
 static bool follow(void *arg)
 {
 	Followed *entry = hash_search(followed, arg, HASH_FIND, NULL);
@@ -169,7 +166,7 @@ void upkeep_follow(MemoryContext context, SequenceWork *work)
 									 TopMemoryContext);
 	if (table_take_rows_changed() || !behind.is_listed)
 		behind.is_listed = background_try_queries(list_behind, NULL, context);
-	work_off(&behind, follow, context, work);
+	process_backlog(&behind, follow, context, work);
 }
 
 /* ---- adoption ---- */
@@ -227,5 +224,5 @@ void upkeep_adopt(MemoryContext context, SequenceWork *work)
 {
 	if (!without_row.is_listed)
 		without_row.is_listed = background_try_queries(list_without_row, NULL, context);
-	work_off(&without_row, adopt_if_used, context, work);
+	process_backlog(&without_row, adopt_if_used, context, work);
 }
