@@ -101,10 +101,12 @@ def jobs_end_if_their_scheduler_fails_before_it_notices_the_takeover(c):
     c.execute(old, "SELECT pg_terminate_backend($1, 60000)", scheduler_pid(c, old))
     poll("the job", lambda: c.execute(old, running), MINUTE_SECONDS)
     scheduler = scheduler_pid(c, old)
+    takeovers = c.log(old).count("another node has taken over")
     with failed(c, old, "stall") as other:
         os.kill(scheduler, signal.SIGTERM)
         poll("another runner", lambda: runner(c, "pg_cron", other) != old)
     poll("the job's end", lambda: not c.execute(old, running))
+    poll("the report", lambda: c.log(old).count("another node has taken over") > takeovers)
     c.execute(old, "SELECT cron.unschedule('long')")
 
 
@@ -114,10 +116,11 @@ def a_runner_that_wakes_up_does_not_repeat_the_minute(c):
     old = runner(c, "pg_cron")
     schedule(c, old % 3 + 1, "tick", "* * * * *")
     equal(await_run(c, 1, "tick", 0), c.servers[old].port)
-    scheduler = scheduler_pid(c, old)
+    restarts = c.log(old).count("another node has taken over")
     with failed(c, old, "stall") as other:
         await_run(c, other, "tick", time.time())
-    poll("the old scheduler's exit", lambda: f"(PID {scheduler}) exited" in c.log(old))
+    poll("the old scheduler's exit",
+         lambda: c.log(old).count("another node has taken over") > restarts)
     equal(c.execute(old, "SELECT count(*), count(DISTINCT date_trunc('minute', at)) FROM ran"
                          " WHERE job = 'tick'"), [("2", "2")])
     c.execute(old, "SELECT cron.unschedule('tick')")

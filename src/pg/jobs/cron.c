@@ -162,11 +162,16 @@ static void end_previous_jobs(void)
 {
 	static bool has_ended = false;
 
-	if (!has_ended && serving_check().ready)
-	{
-		end_running_jobs();
-		has_ended = true;
-	}
+	if (has_ended || !serving_check().ready)
+		return;
+	end_running_jobs();
+	if (internal_run("SELECT FROM nodedb.cron_servers, nodedb.runner_terms"
+					 " WHERE (host, port, work) = ($1, $2, $3) AND last_run IS NOT NULL"
+					 " AND node NOT IN (0, $4)",
+					 ARGUMENTS(OWN_ADDRESS, ARGUMENT_TEXT(runner.work),
+							   ARGUMENT_INT8(nodedb_shared->self))) > 0)
+		ereport(LOG, (errmsg("nodedb: pg_cron is waiting because another node has taken over")));
+	has_ended = true;
 }
 
 static bool may_start(void)
