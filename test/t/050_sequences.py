@@ -538,7 +538,7 @@ def dump_is_safe(c):
 	goal = int(c.value(1, "SELECT last_value FROM nodedb.sequences WHERE name = 'dumped'"))
 	assert goal >= highest
 	for i in c:
-		poll("node %d's sequence follows" % i, lambda: int(c.value(i, "SELECT last_value FROM dumped")) == goal, 30)
+		poll("node %d's sequence follows" % i, lambda: int(c.value(i, "SELECT last_value FROM dumped", consistency="local")) == goal, 30)
 		text = subprocess.run([cluster_module.BIN + "/pg_dump", "--data-only", "-t", "dumped", c.dsn(i)], check=True, stdout=subprocess.PIPE, text=True).stdout
 		equal(re.search(r"setval\('public.dumped', (\d+), true\)", text).group(1), str(goal))
 

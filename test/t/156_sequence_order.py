@@ -12,7 +12,8 @@ from contextlib import contextmanager
 
 from harness import Cluster, Error, equal, fails, long_test, main, poll, setup, skip, test
 from postgres import BIN
-from scenario import Session, make, release, stopped, wait_until_blocked
+from scenario import Session, local, make, release, stopped, wait_until_blocked
+from workers import paused
 
 # A failover leaves a gap, so a busy machine must not cause one.
 setup(nodes=3, conf=["nodedb.max_leased_sequences = 16", "nodedb.election_timeout = 5000"])
@@ -246,6 +247,18 @@ def leases_do_not_abort_alter_sequence(c):
 
 
 @test
+def last_value_of_a_cached_sequence_covers_all_drawn_values(c):
+    """The lease worker of node 2 cannot advance its local sequence meanwhile."""
+    c.execute(2, "CREATE SEQUENCE covered CACHE 20; SELECT nextval('covered')")
+    c.execute(2, "SELECT max(nextval('covered')) FROM generate_series(1, 250)")
+    with paused(c, 2, "leases"):
+        drawn = c.value(1, "SELECT max(nextval('covered')) FROM generate_series(1, 5000)")
+        end = c.value(1, "SELECT last_value FROM nodedb.sequences WHERE name = 'covered'")
+        equal(int(end) >= int(drawn), True)
+        check_position(c, "covered", end, True)
+
+
+@test
 def last_value_follows_a_sequence_that_replaces_another(c):
     """The worker reads the new row before the commit has invalidated its caches."""
     create = "CREATE SEQUENCE replaced CACHE 20; SELECT nextval('replaced')"
@@ -255,7 +268,7 @@ def last_value_follows_a_sequence_that_replaces_another(c):
         AND worker.state_change > session.query_start"""
 
     def await_local_sequence():
-        poll("last_value", lambda: c.value(1, "SELECT is_called FROM replaced") == "t")
+        poll("last_value", lambda: local(c, 1, "SELECT is_called FROM replaced") == "t")
 
     c.execute(1, create)
     await_local_sequence()
@@ -303,7 +316,7 @@ def a_lease_does_not_wait_for_more_sequences_than_there_are_locks(_):
         poll("all rows", lambda: int(c.value(1, rows)) == count, 600)
         restart_lease_workers(c)
         equal(c.value(1, "SELECT setval('s5', 77)"), "77")
-        poll("the local sequence", lambda: c.value(1, "SELECT last_value FROM s5") == "77")
+        poll("the local sequence", lambda: local(c, 1, "SELECT last_value FROM s5") == "77")
 
 
 @test

@@ -1,9 +1,9 @@
 /*
- * position.c: shows the exact last_value and is_called of an ordered sequence.
+ * position.c: shows the current last_value and is_called of a replicated sequence.
  *
- * The local sequence relation follows the end of the newest lease, which is safe but too high. So a
- * scan of the relation, pg_sequence_last_value() and pg_get_sequence_data() ask the holder. That
- * covers the view pg_sequences and pg_dump.
+ * The local sequence relation follows the end of the newest lease, after a delay. So a scan of the
+ * relation, pg_sequence_last_value() and pg_get_sequence_data() ask the holder of an ordered
+ * sequence, and read the row of any other one. That covers the view pg_sequences and pg_dump.
  *
  * Invariant: PostgreSQL reads the local sequence first and checks the privileges. Only the two
  * values are replaced.
@@ -11,6 +11,7 @@
 #include "sequence_internal.h"
 
 #include "hooks.h"
+#include "session/read_function.h"
 #include "shmem.h"
 #include "util/function_calls.h"
 #include "util/rights.h"
@@ -45,21 +46,27 @@ typedef struct PositionScan
 } PositionScan;
 
 /* nodedb's own queries want the local sequence. */
-static SequenceInfo *find_ordered(Oid sequence)
+static SequenceInfo *find_replicated(Oid sequence)
 {
 	SequenceInfo *info = sequences_active() && !rights_are_nodedbs() ? info_get(sequence) : NULL;
 
-	return info != NULL && info->replicated && ordered_applies(info) ? info : NULL;
+	return info != NULL && info->replicated ? info : NULL;
 }
 
 /* Returns false if the local sequence has to do, as for reads that must work without a quorum. */
 static bool get_exact_position(Oid sequence, SequencePosition *position)
 {
-	SequenceInfo *info = find_ordered(sequence);
+	SequenceInfo *info = find_replicated(sequence);
+	SequenceName name;
 
-	return info != NULL && nodedb_read_consistency >= READ_STRONG && !IsInParallelMode() &&
-		   pg_atomic_read_u32(&nodedb_shared->member_state) == MEMBER_RUNNING &&
-		   ordered_position(info, position);
+	if (info == NULL || nodedb_read_consistency < READ_STRONG || IsInParallelMode() ||
+		pg_atomic_read_u32(&nodedb_shared->member_state) != MEMBER_RUNNING)
+		return false;
+	if (ordered_applies(info))
+		return ordered_position(info, position);
+	name = holder_name(info->schema, info->name); /* the wait can invalidate `info` */
+	read_function_await_latest();
+	return row_position(name.schema, name.name, position, NULL);
 }
 
 /* ---- functions ---- */
@@ -217,7 +224,7 @@ void position_pathlist(PlannerInfo *root, RelOptInfo *rel, Index index, RangeTbl
 	CustomPath *path;
 
 	if (rte->rtekind != RTE_RELATION || rte->relkind != RELKIND_SEQUENCE || IS_DUMMY_REL(rel) ||
-		needs_stored_tuple(rel) || find_ordered(rte->relid) == NULL)
+		needs_stored_tuple(rel) || find_replicated(rte->relid) == NULL)
 		return;
 	path = makeNode(CustomPath);
 	path->path = *create_seqscan_path(root, rel, rel->lateral_relids, 0);
