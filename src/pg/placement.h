@@ -31,7 +31,8 @@ extern NdGroupId placement_of_label(const char *label);
 extern char *placement_label(NdGroupId group);
 /*
  * A relation key that is no relation's: schema changes that place tables have it as ACCESS EXCLUSIVE, and LOCK TABLE, which must be heard of in all groups, as ACCESS SHARE. So
- * LOCK TABLE loses to a placement that its origin had not applied, for that may have been the first in a group which it did not know. It never makes one lose.
+ * LOCK TABLE loses to a placement that its origin had not applied, for that may have been the first in a group which it did not know. A placement reserves the key
+ * before it commits, because a transaction whose outcome is open owns even its ACCESS SHARE keys.
  */
 extern uint64 placement_key(void);
 

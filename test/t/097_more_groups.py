@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Data groups are added to a running cluster: from any node, under load, with nodes killed meanwhile, one that joins, one that has no room; what uses them then."""
+import concurrent.futures
 import os
 import threading
 
@@ -194,6 +195,35 @@ def lock_table_loses_to_a_first_table_it_has_not_seen(c):
 	with c.connect(3) as three:
 		three.execute("BEGIN; LOCK TABLE locked IN SHARE MODE; INSERT INTO locked VALUES (1); COMMIT")
 	same_everywhere(c, "locked")
+
+
+@test
+def placements_wait_for_transactions_that_concern_all_groups(c):
+	"""Such a transaction shares the placement key while its outcome is open."""
+	make(c, "CREATE TABLE guarded (n int); CREATE TABLE kinds (id int PRIMARY KEY); CREATE TABLE moving (id int PRIMARY KEY)",
+		 "SELECT nodedb.create_reference_table('kinds')")
+	done = threading.Event()
+
+	def repeat(node, sql):
+		with c.connect(node) as s:
+			while not done.is_set():
+				s.execute("BEGIN; " + sql)
+				s.execute("COMMIT")
+
+	with concurrent.futures.ThreadPoolExecutor() as pool, c.connect(1) as s:
+		others = [pool.submit(repeat, 2, "LOCK guarded; INSERT INTO guarded VALUES (1)"),
+				  pool.submit(repeat, 3, "INSERT INTO kinds VALUES (1); DELETE FROM kinds")]
+		try:
+			s.execute("SET nodedb.default_data_group = 2")
+			for n in range(20):
+				for sql in f"CREATE TABLE placed{n} (id int)", f"SELECT nodedb.place_table('moving', {2 - n % 2})":
+					s.execute("BEGIN; " + sql)
+					s.execute("COMMIT")
+		finally:
+			done.set()
+		for other in others:
+			other.result()
+	equal(c.value(1, "SELECT count(*) > 0 FROM guarded"), "t")
 
 
 class Load:

@@ -410,6 +410,12 @@ void parts_route(const TxnPart *parts, uint32 n, PartSink sink, void *ctx)
 	route_records(&r);
 }
 
+bool
+parts_is_placement_key(uint64 hash)
+{
+	return hash == placement_key() + databases_current_id() || hash == placement_key();
+}
+
 /* Release 0.6 uses the home database's key in all databases. */
 void
 parts_add_placement_key(uint8 mode)

@@ -41,6 +41,7 @@ extern void parts_include_default(bool include);
 extern void parts_include_groups(const Bitmapset *groups);
 /* Add the key that every placement of a table in this database takes exclusively. */
 extern void parts_add_placement_key(uint8 mode);
+extern bool parts_is_placement_key(uint64 hash);
 /* Ascending by group, one or more; palloc'd. Looks nothing up: a transaction that failed may ask, too. */
 extern TxnPart *parts_make(uint32 *n);
 

@@ -4,15 +4,18 @@
  * A transaction with very many rows, or one on a table with an exclusion constraint, is certified
  * by its table's key in EXCLUSIVE mode. That conflicts with every writer of the table whose commit
  * this node has not applied yet, although row locks have kept them apart. Such a transaction, and
- * one that meets a reservation, reserves its tables and is proposed again.
+ * one that meets a reservation, reserves its tables and is proposed again. A schema change cannot be
+ * proposed again, so one that places a table reserves the placement key beforehand.
  *
  * Invariant: this is as safe as a first proposal. The new base covers only entries that this node
  * has applied while the transaction held its locks, and the applier ends it on a conflict.
  */
 #include "commit_internal.h"
 
+#include "capture/parts.h"
 #include "capture/writeset.h"
 #include "locks/owner.h"
+#include "state/member/cluster_version.h"
 
 #include "miscadmin.h"
 #include "storage/proc.h"
@@ -73,11 +76,32 @@ static void reserve_part(const TxnPart *part)
 	pfree(keys);
 }
 
+/*
+ * Other transactions share this key in the default group, and own it until their outcome. They wait
+ * for this reservation in turn, so it must follow the schema change's preparation, which can be long.
+ */
+static void reserve_placement_key(const TxnPart *part)
+{
+	EntryKey *keys = palloc((part->n_keys + 1) * sizeof(EntryKey));
+	uint32 count = 0;
+
+	for (uint32 i = 0; i < part->n_keys; i++)
+		if (part->keys[i].mode == KEY_REL_ACCESS_EXCLUSIVE &&
+			parts_is_placement_key(part->keys[i].hash))
+			keys[count++] = part->keys[i];
+	if (count > 0)
+		(void) commit_reserve(part->group, keys, count,
+							  cluster_runs_0_7() ? RESERVE_WAIT : RESERVE_WAIT_UNLESS_OWNER);
+	pfree(keys);
+}
+
 void commit_reserve_tables(const TxnPart *parts, uint32 n, bool large)
 {
 	bool expects_refusal = large && lock_owner_policy() == LOCK_POLICY_WAIT &&
 						   commit_reserving() == 0 && excludes_writers(parts, n);
 
+	if (n > 1 && writeset_has_utility())
+		reserve_placement_key(&parts[0]);
 	for (uint32 i = 0; (refused || expects_refusal) && i < n; i++)
 		reserve_part(&parts[i]);
 }
