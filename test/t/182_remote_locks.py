@@ -389,6 +389,26 @@ def a_table_lock_that_waits_for_a_coordinator_makes_no_deadlock(c):
         equal(locker.outcome(), "ok")
 
 
+@test
+def a_branch_passes_a_table_lock_that_waits_for_its_coordinator(c):
+    """The request keeps its place, so a later reader cannot get ahead of it and starve it."""
+    make_counters(c, "awaited")
+    for origin in c:
+        with Sessions(c) as s:
+            holder = s.on(REMOTE, "BEGIN; LOCK awaited IN ACCESS SHARE MODE")
+            locker, later = s.on(origin, "BEGIN"), s.on(REMOTE, "BEGIN")
+            locker.wait_for(holder, "LOCK awaited")
+            later.wait_for(locker, "LOCK awaited IN ACCESS SHARE MODE")
+            equal(holder.run("SELECT count(*) FROM awaited"), [("3",)])
+            holder.run("UPDATE awaited SET n = n + 1 WHERE id = 1")
+            equal(later.connection.waiting(), True, "the later reader waits")
+            holder.run("COMMIT")
+            equal(locker.outcome(), "ok")
+            equal(locker.run("SELECT sum(n) FROM awaited"), [(str(origin),)])
+            locker.run("COMMIT")
+            equal(later.outcome(), "ok")
+
+
 @long_test
 def a_bulk_change_needs_few_lock_requests(c):
     make_counters(c, "bulk", rows=500)

@@ -111,6 +111,11 @@ bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag)
 	return tag->locktag_type == LOCKTAG_RELATION && admit_process(waiter, tag, MaxLockMode);
 }
 
+bool lending_admit_weak(PGPROC *waiter, const LOCKTAG *tag)
+{
+	return lending_is_queued(waiter, tag) && admit_process(waiter, tag, RowExclusiveLock);
+}
+
 void lending_admit_mover(const LOCKTAG *tag)
 {
 	uint32 number = pg_atomic_read_u32(&move_shared->switcher);

@@ -13,6 +13,9 @@
 /* For the guard: grants the lock that this process waits for, if only other waiters are in its way. */
 extern bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag);
 
+/* For the applier: the same for the modes that queries use, even if the applier holds the table. */
+extern bool lending_admit_weak(PGPROC *waiter, const LOCKTAG *tag);
+
 /*
  * For the applier: shares its lock with a mover that must stop serving the table's rows, unless
  * another process holds the table too.

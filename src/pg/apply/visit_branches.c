@@ -7,10 +7,15 @@
  * another process grants its request: the applier that of a branch (lending.h), and the guard that
  * of the applier.
  *
- * Invariant: a lock is never granted in spite of a holder that belongs to another transaction.
+ * Other transactions' branches also share the applier's lock. Their coordinators hold the table on
+ * their own nodes, so the request is still waiting for them there.
+ *
+ * Invariant: a lock is never granted in spite of a holder that belongs to another transaction, except
+ * for the applier.
  */
 #include "visit_branches.h"
 
+#include "lending.h"
 #include "scale/remote/link_port.h"
 #include "shmem.h"
 #include "state/worker/worker_slots.h"
@@ -46,6 +51,22 @@ int visit_branches_find(LockVisitId visit, PGPROC **branches, int capacity)
 			branches[count++] = &ProcGlobal->allProcs[slot->port];
 	}
 	return count;
+}
+
+bool visit_branches_admit_earlier(const LOCKTAG *tag)
+{
+	bool any = false;
+
+	if (pg_atomic_read_u32(&link_shared->open_branches) == 0)
+		return false;
+	for (int i = 0; i < worker_slots_branches_max(); i++)
+	{
+		BranchSlot *slot = &link_shared->branches[i];
+
+		if (pg_atomic_read_u32(&slot->pid) != 0)
+			any |= lending_admit_weak(&ProcGlobal->allProcs[slot->port], tag);
+	}
+	return any;
 }
 
 bool visit_branches_include(LockVisitId visit, const VirtualTransactionId *vxid)

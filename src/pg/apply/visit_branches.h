@@ -10,6 +10,11 @@
 
 /* The processes on this node that are branches of the visit's owner. */
 extern int visit_branches_find(LockVisitId visit, PGPROC **branches, int capacity);
+/*
+ * For the applier, which has locked or pinned the table for a request: grants the weak locks that any
+ * branches wait for, as one server lets a holder pass the queue. Returns true if it has granted one.
+ */
+extern bool visit_branches_admit_earlier(const LOCKTAG *tag);
 /* Whether this transaction is that of such a branch. */
 extern bool visit_branches_include(LockVisitId visit, const VirtualTransactionId *vxid);
 /* Whether the lock has conflicting holders, and all of them are such branches. */

@@ -16,7 +16,7 @@
  * Invariants:
  * 1. No queue worker, and no owner whose request is not ready, waits while the table is unpinned.
  * 2. The applier waits for a lock here for PASS_BRANCHES_MS at most, and the guard aborts nobody for it.
- * 3. The owner's own branches share the lock with the applier (visit_branches.h).
+ * 3. Branches share the lock with the applier (visit_branches.h).
  * 4. A visit waits only for holders, never for other waiters, so deadlock checks see all its waits.
  */
 #include "visits.h"
@@ -574,8 +574,10 @@ static long admit_branches_and_mover(void)
 		PGPROC *branches[BRANCHES_MAX];
 		int count;
 
-		if (visit->locked || visit->pinned)
-			lending_admit_mover(&visit->tag);
+		if (!visit->locked && !visit->pinned)
+			continue;
+		lending_admit_mover(&visit->tag);
+		visit->shared_with_branch |= visit_branches_admit_earlier(&visit->tag);
 		if (!visit->locked)
 			continue;
 		count = visit_branches_find(visit->id, branches, BRANCHES_MAX);
