@@ -409,6 +409,23 @@ def a_branch_passes_a_table_lock_that_waits_for_its_coordinator(c):
             equal(later.outcome(), "ok")
 
 
+@test
+def a_command_on_two_tables_gives_way_to_a_reader_of_both(c):
+    """It locks the referencing table first, and the reader begins with the other one."""
+    make_counters(c, "referenced")
+    make_counters(c, "referencing")
+    for origin in c:
+        c.execute(1, "ALTER TABLE referencing ADD CONSTRAINT parent"
+                  " FOREIGN KEY (id) REFERENCES referenced")
+        with Sessions(c) as s:
+            reader, migration = s.on(2, "BEGIN; TABLE referenced"), s.on(origin)
+            migration.wait_for(reader, "BEGIN; ALTER TABLE referencing DROP CONSTRAINT parent")
+            equal(reader.run("SELECT count(*) FROM referencing"), [("3",)])
+            reader.run("COMMIT")
+            equal(migration.outcome(), "ok")
+            migration.run("COMMIT")
+
+
 @long_test
 def a_bulk_change_needs_few_lock_requests(c):
     make_counters(c, "bulk", rows=500)

@@ -10,8 +10,9 @@
  *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
  * 3. A mode below SHARE is taken on all nodes only if PostgreSQL takes it on the table itself. The
  *    command then waits for each node's index builder or VACUUM before it has the schema lock.
- * 4. Some commands also lock a table's children, even if PostgreSQL does not. A child's user may need
- *    the parent next, so a command gives up its locks if it deadlocks while it waits for a child.
+ * 4. A command gives up its locks if it deadlocks while it waits for any table but the first, and
+ *    begins again with that table unless it is a child. On one server it would take them all within
+ *    microseconds, and it would not lock some of the children at all.
  */
 #include "table_locks.h"
 
@@ -54,8 +55,8 @@
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-/* After so many repeated deadlocks on the same children, the next one has a victim as usual. */
-#define REPEATED_YIELDS_MAX 4
+/* After so many repeated deadlocks on the same tables, the next one has a victim as usual. */
+#define REPEATED_YIELDS_MAX 16
 
 /* ---- modes ---- */
 
@@ -287,6 +288,7 @@ bool ddl_locks_relations(const DdlCommand *c)
 typedef struct Locking
 {
 	const DdlCommand *command;
+	List *relids; /* in the order of locking */
 	int failed_rounds;
 	List *yielded_at;  /* the tables at which the command has given up its locks */
 	Oid awaited_table; /* the table that the command waits for with TABLE_LOCK_YIELD */
@@ -305,8 +307,10 @@ static bool may_be_additional(const DdlCommand *c, Oid relid)
 
 static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
 {
-	bool yields = wait == TABLE_LOCK_QUEUE && locking->failed_rounds < REPEATED_YIELDS_MAX &&
-				  cluster_runs_0_7() && may_be_additional(locking->command, relid);
+	bool yields =
+		wait == TABLE_LOCK_QUEUE && locking->failed_rounds < REPEATED_YIELDS_MAX &&
+		cluster_runs_0_7() &&
+		(relid != linitial_oid(locking->relids) || may_be_additional(locking->command, relid));
 	bool taken;
 
 	locking->awaited_table = yields ? relid : InvalidOid;
@@ -319,12 +323,9 @@ static void lock_in_order(void *arg)
 {
 	Locking *locking = arg;
 	const DdlCommand *c = locking->command;
-	List *relids = ddl_lock_mode(c->stmt) >= ShareLock ? c->as_named : weakly_locked(c);
 	ListCell *cell;
 
-	if (ddl_is_extension(c->stmt))
-		relids = tables_of_update(c);
-	foreach (cell, relids)
+	foreach (cell, locking->relids)
 	{
 		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
 
@@ -347,8 +348,6 @@ static bool await_table_and_release(void *arg)
 	Locking *locking = arg;
 	Oid relid = locking->awaited_table;
 
-	locking->failed_rounds += list_member_oid(locking->yielded_at, relid);
-	locking->yielded_at = lappend_oid(locking->yielded_at, relid);
 	(void) table_locks_acquire(relid, ddl_relation_lock_mode(locking->command, relid),
 							   TABLE_LOCK_QUEUE);
 	return false;
@@ -364,6 +363,13 @@ static bool lock_politely(const DdlCommand *c)
 	return polite_locks_acquire(c->as_named, modes);
 }
 
+static List *relations_to_lock(const DdlCommand *c)
+{
+	if (ddl_is_extension(c->stmt))
+		return tables_of_update(c);
+	return ddl_lock_mode(c->stmt) >= ShareLock ? c->as_named : weakly_locked(c);
+}
+
 bool ddl_lock_relations(const DdlCommand *c)
 {
 	Locking locking = {.command = c};
@@ -374,8 +380,18 @@ bool ddl_lock_relations(const DdlCommand *c)
 		return shard_cluster_lock(c);
 	if (wait_of(c) == TABLE_LOCK_POLITE && ddl_lock_mode(c->stmt) >= ShareLock)
 		return lock_politely(c);
+	locking.relids = relations_to_lock(c);
 	while (!subtransaction_try(lock_in_order, has_yielded, &locking))
+	{
+		Oid busy = locking.awaited_table;
+
+		locking.failed_rounds += list_member_oid(locking.yielded_at, busy);
+		locking.yielded_at = lappend_oid(locking.yielded_at, busy);
+		if (!has_superclass(busy))
+			locking.relids =
+				lcons_oid(busy, list_difference_oid(locking.relids, list_make1_oid(busy)));
 		(void) subtransaction_keep_if(await_table_and_release, &locking);
+	}
 	return locking.any;
 }
 
