@@ -195,6 +195,7 @@ static PlannerHook *const inner_planner_rows[] = {
 	read_deferred_plan,		   /* confirms reads before an error leaves, and follows tuple IDs */
 	shard_system_columns_plan, /* hides the shards from ctid and tableoid */
 	foreign_key_query_plan,	   /* tells the kinds of foreign key checks apart */
+	shard_jit_plan,			   /* raises the thresholds of JIT compilation */
 	pushdown_plan,			   /* splits the plan into fragments, and may plan twice */
 	remote_plan,	  /* keeps queries that may read remote tables out of parallel workers */
 	index_notes_plan, /* notes mutable expressions during an index build */

@@ -7,6 +7,7 @@ tables, unsharded, gives the right results, errors and catalog listings.
 import concurrent.futures
 import contextlib
 import itertools
+import json
 import os
 import re
 import subprocess
@@ -834,6 +835,28 @@ def grouping_by_a_cast_of_the_key_unites_the_shards(c):
         c.execute(node, "ANALYZE padded")
         equal(c.execute(node, "SELECT count(*) FROM padded GROUP BY k::bpchar"), [("800",)])
     c.execute(1, "DROP TABLE padded")
+
+
+@test
+def the_thresholds_of_jit_grow_with_the_number_of_shards(c):
+    query = "SELECT * FROM compiled WHERE n > 0"
+
+    def options(share):
+        """With all three thresholds at this share of the plan's cost."""
+        for name in "jit_above_cost", "jit_inline_above_cost", "jit_optimize_above_cost":
+            s.execute(f"SET {name} = {cost * share}")
+        return json.loads(s.value("EXPLAIN (FORMAT JSON) " + query))[0].get("JIT", {}).get("Options")
+
+    with c.connect(1) as s:
+        if s.value("SELECT pg_jit_available()") != "t":
+            skip("this server has no JIT compiler")
+        s.execute("CREATE TABLE compiled (id int, n int)")
+        s.execute("SELECT nodedb.create_distributed_table('compiled', 'id', 8)")
+        s.execute("SET nodedb.pushdown = off")
+        cost = json.loads(s.value("EXPLAIN (FORMAT JSON) " + query))[0]["Plan"]["Total Cost"]
+        equal(options(1 / 7), None)
+        equal(set(options(1 / 9).values()), {True})
+        s.execute("DROP TABLE compiled")
 
 
 @test

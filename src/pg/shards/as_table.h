@@ -43,6 +43,10 @@ extern const char *shard_system_columns_find_misuse(Oid relid, bool only_new);
 /* Raises an error if this transaction has added one to a table with shards. */
 extern void shard_system_columns_check_altered(Oid relid);
 
+/* ---- jit.c ---- */
+
+extern PlannerHook shard_jit_plan;
+
 /* ---- tid_paths.c ---- */
 
 extern void shard_tid_paths_add(PlannerInfo *root, RelOptInfo *rel, const RangeTblEntry *entry);

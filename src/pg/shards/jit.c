@@ -1,0 +1,49 @@
+/*
+ * jit.c: raises the thresholds of JIT compilation for a plan that scans shards.
+ *
+ * PostgreSQL compares them with the plan's cost alone. But each shard has its own copy of the
+ * expressions, so compiling takes about as many times longer as the plan has more tables.
+ */
+#include "as_table.h"
+
+#include "shard_tree.h"
+
+#include "catalog/pg_class.h"
+#include "jit/jit.h"
+
+/* How many times as many tables the plan has as it would have without sharding. */
+static double growth_by_shards(const PlannedStmt *plan)
+{
+	int tables = 0;
+	int unsharded = 0;
+	ListCell *cell;
+
+	foreach (cell, plan->rtable)
+	{
+		const RangeTblEntry *entry = lfirst(cell);
+
+		if (entry->rtekind != RTE_RELATION)
+			continue;
+		tables += entry->relkind == RELKIND_RELATION;
+		unsharded += entry->relkind == RELKIND_RELATION ? !shard_tree_is_shard(entry->relid)
+														: shard_tree_is_sharded(entry->relid);
+	}
+	return tables > unsharded && unsharded > 0 ? (double) tables / unsharded : 1;
+}
+
+PlannedStmt *shard_jit_plan(Query *query, PlannerCall *call)
+{
+	PlannedStmt *plan = planner_next(query, call);
+	double growth = plan->jitFlags != PGJIT_NONE ? growth_by_shards(plan) : 1;
+	Cost cost = plan->planTree->total_cost;
+
+	if (growth == 1)
+		return plan;
+	if (cost < jit_optimize_above_cost * growth)
+		plan->jitFlags &= ~PGJIT_OPT3;
+	if (cost < jit_inline_above_cost * growth)
+		plan->jitFlags &= ~PGJIT_INLINE;
+	if (cost < jit_above_cost * growth)
+		plan->jitFlags = PGJIT_NONE;
+	return plan;
+}
