@@ -839,21 +839,24 @@ def grouping_by_a_cast_of_the_key_unites_the_shards(c):
 
 @test
 def the_thresholds_of_jit_grow_with_the_number_of_shards(c):
-    query = "SELECT * FROM compiled WHERE n > 0"
+    def explain():
+        return json.loads(s.value("EXPLAIN (FORMAT JSON) SELECT * FROM compiled WHERE n > 0"))[0]
 
     def options(share):
         """With all three thresholds at this share of the plan's cost."""
         for name in "jit_above_cost", "jit_inline_above_cost", "jit_optimize_above_cost":
             s.execute(f"SET {name} = {cost * share}")
-        return json.loads(s.value("EXPLAIN (FORMAT JSON) " + query))[0].get("JIT", {}).get("Options")
+        return explain().get("JIT", {}).get("Options")
 
     with c.connect(1) as s:
         if s.value("SELECT pg_jit_available()") != "t":
             skip("this server has no JIT compiler")
         s.execute("CREATE TABLE compiled (id int, n int)")
         s.execute("SELECT nodedb.create_distributed_table('compiled', 'id', 8)")
-        s.execute("SET nodedb.pushdown = off")
-        cost = json.loads(s.value("EXPLAIN (FORMAT JSON) " + query))[0]["Plan"]["Total Cost"]
+        s.execute("SET nodedb.pushdown = off; SET seq_page_cost = 1e7")
+        equal(explain()["JIT"]["Options"],
+              {"Inlining": False, "Optimization": False, "Expressions": True, "Deforming": True})
+        cost = explain()["Plan"]["Total Cost"]
         equal(options(1 / 7), None)
         equal(set(options(1 / 9).values()), {True})
         s.execute("DROP TABLE compiled")

@@ -3,10 +3,15 @@
  *
  * PostgreSQL compares them with the plan's cost alone. But each shard has its own copy of the
  * expressions, so compiling takes about as many times longer as the plan has more tables.
+ *
+ * Inlining and optimization then take seconds, and the costs are too high to decide on them: every
+ * new shard counts as ten pages, and shards count even if the executor will prune them. So these two
+ * steps need a threshold that the user has chosen.
  */
 #include "as_table.h"
 
 #include "shard_tree.h"
+#include "util/setting_lookup.h"
 
 #include "catalog/pg_class.h"
 #include "jit/jit.h"
@@ -31,6 +36,11 @@ static double growth_by_shards(const PlannedStmt *plan)
 	return tables > unsharded && unsharded > 0 ? (double) tables / unsharded : 1;
 }
 
+static bool is_default(const char *setting)
+{
+	return setting_lookup(setting)->source == PGC_S_DEFAULT;
+}
+
 PlannedStmt *shard_jit_plan(Query *query, PlannerCall *call)
 {
 	PlannedStmt *plan = planner_next(query, call);
@@ -39,9 +49,9 @@ PlannedStmt *shard_jit_plan(Query *query, PlannerCall *call)
 
 	if (growth == 1)
 		return plan;
-	if (cost < jit_optimize_above_cost * growth)
+	if (cost < jit_optimize_above_cost * growth || is_default("jit_optimize_above_cost"))
 		plan->jitFlags &= ~PGJIT_OPT3;
-	if (cost < jit_inline_above_cost * growth)
+	if (cost < jit_inline_above_cost * growth || is_default("jit_inline_above_cost"))
 		plan->jitFlags &= ~PGJIT_INLINE;
 	if (cost < jit_above_cost * growth)
 		plan->jitFlags = PGJIT_NONE;
