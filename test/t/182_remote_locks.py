@@ -410,6 +410,16 @@ def a_branch_passes_a_table_lock_that_waits_for_its_coordinator(c):
 
 
 @test
+def a_branch_does_not_pass_a_table_lock_that_has_ended_on_its_coordinator(c):
+    """The replica has yet to apply the owner's transaction, which the branch would block."""
+    make_counters(c, "emptied")
+    with Load(c, [REMOTE] * 3, "BEGIN; SELECT count(*) FROM emptied; COMMIT") as load:
+        for _ in range(40):
+            c.execute(2, "TRUNCATE emptied; INSERT INTO emptied VALUES (1)")
+            load.advance(1)
+
+
+@test
 def a_command_on_two_tables_gives_way_to_a_reader_of_both(c):
     """It locks the referencing table first, and the reader begins with the other one."""
     make_counters(c, "referenced")

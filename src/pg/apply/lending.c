@@ -113,7 +113,7 @@ bool lending_pass_queue(PGPROC *waiter, const LOCKTAG *tag)
 
 bool lending_admit_weak(PGPROC *waiter, const LOCKTAG *tag)
 {
-	return lending_is_queued(waiter, tag) && admit_process(waiter, tag, RowExclusiveLock);
+	return admit_process(waiter, tag, RowExclusiveLock);
 }
 
 void lending_admit_mover(const LOCKTAG *tag)

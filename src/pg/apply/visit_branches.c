@@ -8,7 +8,9 @@
  * of the applier.
  *
  * Other transactions' branches also share the applier's lock. Their coordinators hold the table on
- * their own nodes, so the request is still waiting for them there.
+ * their own nodes, so the request is either still waiting for them there, or has ended there. In the
+ * second case they would block the replay of the owner's transaction. So they pass only once this
+ * node has applied as much of group 1, where that transaction has a part, as their node had.
  *
  * Invariant: a lock is never granted in spite of a holder that belongs to another transaction, except
  * for the applier.
@@ -16,6 +18,7 @@
 #include "visit_branches.h"
 
 #include "lending.h"
+#include "placement.h"
 #include "scale/remote/link_port.h"
 #include "shmem.h"
 #include "state/worker/worker_slots.h"
@@ -63,7 +66,11 @@ bool visit_branches_admit_earlier(const LOCKTAG *tag)
 	{
 		BranchSlot *slot = &link_shared->branches[i];
 
-		if (pg_atomic_read_u32(&slot->pid) != 0)
+		if (pg_atomic_read_u32(&slot->pid) == 0 ||
+			!lending_is_queued(&ProcGlobal->allProcs[slot->port], tag))
+			continue;
+		pg_read_barrier();
+		if (pg_atomic_read_u64(&slot->coordinator_applied) <= nodedb_watermark(PLACEMENT_DEFAULT))
 			any |= lending_admit_weak(&ProcGlobal->allProcs[slot->port], tag);
 	}
 	return any;

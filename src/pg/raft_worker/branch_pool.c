@@ -185,6 +185,7 @@ static bool start_branch(int number, Oid database)
 	pg_atomic_init_u32(&slot->serving, 0);
 	pg_atomic_init_u32(&slot->pid, 0);
 	pg_atomic_init_u32(&slot->exited, 0);
+	pg_atomic_init_u64(&slot->coordinator_applied, 0);
 	SpinLockInit(&slot->lock);
 	slot->is_direct = slot->takes_links = false;
 	slot->lane = 0;

@@ -27,5 +27,7 @@ extern void branch_check_idle(void);
 
 /* Send a message to the coordinator. A lost link discards it. See also link_send_last(). */
 extern void branch_send(const char *data, Size len, bool may_be_last);
+/* Call this before a request locks a table (apply/visit_branches.c). */
+extern void branch_publish_coordinator_watermark(uint64 index);
 
 #endif

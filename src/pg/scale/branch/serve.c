@@ -232,6 +232,7 @@ static void serve_request(StringInfo request, StringInfo reply)
 	DeadlockTimeout = branch_request.deadlock_timeout_ms;
 	lock_waiting_note_timeout();
 	session_check_doomed();
+	branch_publish_coordinator_watermark(branch_request.schema.applied);
 	peer_names_serve(&branch_request.schema);
 	schema_version_await(&branch_request.schema);
 	if (group != 0 && (group > placement_groups() || replicas_group_is_remote(group)))

@@ -74,6 +74,11 @@ static void wait_for_work(void)
 		proc_exit(0);
 }
 
+void branch_publish_coordinator_watermark(uint64 index)
+{
+	pg_atomic_write_u64(&slot->coordinator_applied, index);
+}
+
 static void serve_message(char *data, Size len, uint32 number)
 {
 	StringInfoData message = {.data = data, .len = (int) len, .maxlen = (int) len + 1};

@@ -116,6 +116,7 @@ typedef struct BranchSlot
 	pg_atomic_uint32 serving;  /* the number of the message that it is serving, or 0 */
 	pg_atomic_uint32 pid;	   /* 0 until `port` is set, and after the process has exited */
 	pg_atomic_uint32 exited;
+	pg_atomic_uint64 coordinator_applied; /* its watermark of group 1 at the latest request */
 	int port;
 
 	slock_t lock;		/* for the following, and for incrementing `assigned` (lanes.c) */
