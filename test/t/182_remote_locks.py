@@ -4,6 +4,8 @@
 Nodes 1 and 2 hold the group, and node 3 does not. No statement is retried, so a lock that fails to
 order two transactions shows as 40001.
 """
+import itertools
+
 from harness import equal, fails, long_test, main, poll, setup, test
 import replicas
 from lock_sessions import (Load, Sessions, check_bulk_removal, check_deferred_removal,
@@ -424,13 +426,15 @@ def a_command_on_two_tables_gives_way_to_a_reader_of_both(c):
     """It locks the referencing table first, and the reader begins with the other one."""
     make_counters(c, "referenced")
     make_counters(c, "referencing")
-    for origin in c:
-        c.execute(1, "ALTER TABLE referencing ADD CONSTRAINT parent"
-                  " FOREIGN KEY (id) REFERENCES referenced")
+    c.execute(1, "DELETE FROM referencing")
+    commands = "ALTER TABLE referencing DROP CONSTRAINT parent", "TRUNCATE referencing, referenced"
+    for origin, command in itertools.product(c, commands):
+        c.execute(1, "ALTER TABLE referencing DROP CONSTRAINT IF EXISTS parent,"
+                  " ADD CONSTRAINT parent FOREIGN KEY (id) REFERENCES referenced")
         with Sessions(c) as s:
             reader, migration = s.on(2, "BEGIN; TABLE referenced"), s.on(origin)
-            migration.wait_for(reader, "BEGIN; ALTER TABLE referencing DROP CONSTRAINT parent")
-            equal(reader.run("SELECT count(*) FROM referencing"), [("3",)])
+            migration.wait_for(reader, "BEGIN; " + command)
+            equal(reader.run("SELECT count(*) FROM referencing"), [("0",)])
             reader.run("COMMIT")
             equal(migration.outcome(), "ok")
             migration.run("COMMIT")

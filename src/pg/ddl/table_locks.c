@@ -10,9 +10,6 @@
  *    exactly it is stronger, because a later upgrade could deadlock where one server would not.
  * 3. A mode below SHARE is taken on all nodes only if PostgreSQL takes it on the table itself. The
  *    command then waits for each node's index builder or VACUUM before it has the schema lock.
- * 4. A command gives up its locks if it deadlocks while it waits for any table but the first, and
- *    begins again with that table unless it is a child. On one server it would take them all within
- *    microseconds, and it would not lock some of the children at all.
  */
 #include "table_locks.h"
 
@@ -25,12 +22,12 @@
 #include "locks/owner.h"
 #include "locks/polite.h"
 #include "locks/tables.h"
+#include "locks/yielding.h"
 #include "state/member/cluster_version.h"
 #include "state/replica/replicas.h"
 #include "session/remote_table_locks.h"
 #include "session/session.h"
 #include "util/catalog_scan.h"
-#include "util/subtransaction.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -54,9 +51,6 @@
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
-
-/* After so many repeated deadlocks on the same tables, the next one has a victim as usual. */
-#define REPEATED_YIELDS_MAX 16
 
 /* ---- modes ---- */
 
@@ -285,82 +279,14 @@ bool ddl_locks_relations(const DdlCommand *c)
 		   lock_owner_policy() != LOCK_POLICY_NONE;
 }
 
-typedef struct Locking
-{
-	const DdlCommand *command;
-	List *relids; /* in the order of locking */
-	int failed_rounds;
-	List *yielded_at;  /* the tables at which the command has given up its locks */
-	Oid awaited_table; /* the table that the command waits for with TABLE_LOCK_YIELD */
-	bool any;
-} Locking;
-
 /*
  * PostgreSQL may not take such a lock at all, so it must not make a deadlock's victim. Nor may any
  * wait of ATTACH PARTITION, whose lock on the parent can be stronger than PostgreSQL's.
  */
-static bool may_be_additional(const DdlCommand *c, Oid relid)
+static bool may_lock_more_than_postgresql(const DdlCommand *c)
 {
 	return (IsA(c->stmt, AlterTableStmt) && ((AlterTableStmt *) c->stmt)->objtype == OBJECT_TYPE) ||
-		   ddl_attaches_partition(c->stmt) || has_superclass(relid);
-}
-
-static bool acquire(Locking *locking, Oid relid, LOCKMODE mode, TableLockWait wait)
-{
-	bool yields =
-		wait == TABLE_LOCK_QUEUE && locking->failed_rounds < REPEATED_YIELDS_MAX &&
-		cluster_runs_0_7() &&
-		(relid != linitial_oid(locking->relids) || may_be_additional(locking->command, relid));
-	bool taken;
-
-	locking->awaited_table = yields ? relid : InvalidOid;
-	taken = table_locks_acquire(relid, mode, yields ? TABLE_LOCK_YIELD : wait);
-	locking->awaited_table = InvalidOid;
-	return taken;
-}
-
-static void lock_in_order(void *arg)
-{
-	Locking *locking = arg;
-	const DdlCommand *c = locking->command;
-	ListCell *cell;
-
-	foreach (cell, locking->relids)
-	{
-		LOCKMODE mode = ddl_relation_lock_mode(c, lfirst_oid(cell));
-
-		/* Readers may continue during a script. */
-		if (ddl_is_extension(c->stmt))
-			mode = ExclusiveLock;
-		locking->any |= acquire(locking, lfirst_oid(cell), mode, wait_of(c));
-	}
-}
-
-static bool has_yielded(void *arg, const ErrorData *error)
-{
-	return OidIsValid(((Locking *) arg)->awaited_table) &&
-		   error->sqlerrcode == ERRCODE_T_R_DEADLOCK_DETECTED;
-}
-
-/* This wait does not yield, so it reports a deadlock that the transaction's earlier locks cause. */
-static bool await_table_and_release(void *arg)
-{
-	Locking *locking = arg;
-	Oid relid = locking->awaited_table;
-
-	(void) table_locks_acquire(relid, ddl_relation_lock_mode(locking->command, relid),
-							   TABLE_LOCK_QUEUE);
-	return false;
-}
-
-static bool lock_politely(const DdlCommand *c)
-{
-	List *modes = NIL;
-	ListCell *cell;
-
-	foreach (cell, c->as_named)
-		modes = lappend_int(modes, ddl_relation_lock_mode(c, lfirst_oid(cell)));
-	return polite_locks_acquire(c->as_named, modes);
+		   ddl_attaches_partition(c->stmt);
 }
 
 static List *relations_to_lock(const DdlCommand *c)
@@ -372,27 +298,28 @@ static List *relations_to_lock(const DdlCommand *c)
 
 bool ddl_lock_relations(const DdlCommand *c)
 {
-	Locking locking = {.command = c};
+	List *relids;
+	List *modes = NIL;
+	ListCell *cell;
+	bool any = false;
 
 	if (!ddl_locks_relations(c))
 		return false;
 	if (IsA(c->stmt, CallStmt))
 		return shard_cluster_lock(c);
-	if (wait_of(c) == TABLE_LOCK_POLITE && ddl_lock_mode(c->stmt) >= ShareLock)
-		return lock_politely(c);
-	locking.relids = relations_to_lock(c);
-	while (!subtransaction_try(lock_in_order, has_yielded, &locking))
-	{
-		Oid busy = locking.awaited_table;
-
-		locking.failed_rounds += list_member_oid(locking.yielded_at, busy);
-		locking.yielded_at = lappend_oid(locking.yielded_at, busy);
-		if (!has_superclass(busy))
-			locking.relids =
-				lcons_oid(busy, list_difference_oid(locking.relids, list_make1_oid(busy)));
-		(void) subtransaction_keep_if(await_table_and_release, &locking);
-	}
-	return locking.any;
+	relids = relations_to_lock(c);
+	/* Readers may continue during a script. */
+	foreach (cell, relids)
+		modes = lappend_int(modes, ddl_is_extension(c->stmt)
+									   ? ExclusiveLock
+									   : ddl_relation_lock_mode(c, lfirst_oid(cell)));
+	if (wait_of(c) == TABLE_LOCK_QUEUE)
+		return yielding_locks_acquire(relids, modes, may_lock_more_than_postgresql(c));
+	if (ddl_lock_mode(c->stmt) >= ShareLock)
+		return polite_locks_acquire(relids, modes);
+	for (int i = 0; i < list_length(relids); i++)
+		any |= table_locks_acquire(list_nth_oid(relids, i), list_nth_int(modes, i), wait_of(c));
+	return any;
 }
 
 void ddl_lock_touched(const DdlCommand *c, Oid classid, Oid relid)

@@ -25,6 +25,7 @@
 #include "capture/writeset.h"
 #include "locks/owner.h"
 #include "locks/tables.h"
+#include "locks/yielding.h"
 #include "session/commit_internal.h"
 #include "session/read.h"
 #include "session/session.h"
@@ -197,11 +198,13 @@ static bool is_concurrent(const Node *stmt)
 static void lock_targets(const Targets *targets)
 {
 	LOCKMODE mode = is_concurrent(targets->stmt) ? ExclusiveLock : AccessExclusiveLock;
-	ListCell *cell;
-
 	/* The locks of the sequences make nextval() wait, and keep the nodes from taking new leases. */
-	foreach (cell, list_concat_copy(targets->relids, targets->sequences))
-		(void) table_locks_acquire(lfirst_oid(cell), mode, TABLE_LOCK_QUEUE);
+	List *relids = list_concat_copy(targets->relids, targets->sequences);
+	List *modes = NIL;
+
+	while (list_length(modes) < list_length(relids))
+		modes = lappend_int(modes, mode);
+	(void) yielding_locks_acquire(relids, modes, false);
 }
 
 /* Returns false if the names mean other relations on up-to-date catalogs. */

@@ -16,8 +16,6 @@
 #include "util/lock_attempts.h"
 #include "util/subtransaction.h"
 
-#include "catalog/pg_inherits.h"
-
 /* A brief wait lasts at most this many times lock_attempt_ms(). */
 #define PATIENCE_MAX 8
 #define DEADLOCKS_MAX 128
@@ -72,18 +70,6 @@ static bool await_current_and_release(void *arg)
 	return false;
 }
 
-static void move_current_to_front(Round *round)
-{
-	Oid relid = list_nth_oid(round->relids, round->position);
-	LOCKMODE mode = list_nth_int(round->modes, round->position);
-
-	if (has_superclass(relid))
-		return;
-	round->relids = lcons_oid(relid, list_delete_nth_cell(round->relids, round->position));
-	round->modes = lcons_int(mode, list_delete_nth_cell(round->modes, round->position));
-	round->position = 0;
-}
-
 /* The patience grows only at a table that was busy before, and not while VACUUM visits each in turn. */
 static void lock_in_rounds(Round *round)
 {
@@ -102,7 +88,7 @@ static void lock_in_rounds(Round *round)
 		if (list_member_oid(were_busy, busy))
 			round->patience = Min(PATIENCE_MAX, round->patience + 1);
 		were_busy = list_append_unique_oid(were_busy, busy);
-		move_current_to_front(round);
+		round->position = table_locks_move_to_front(&round->relids, &round->modes, round->position);
 		(void) subtransaction_keep_if(await_current_and_release, round);
 	}
 }

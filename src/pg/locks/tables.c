@@ -28,6 +28,7 @@
 #include "wait.h"
 
 #include "catalog/namespace.h"
+#include "catalog/pg_inherits.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/inval.h"
@@ -358,4 +359,16 @@ bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait)
 bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait)
 {
 	return acquire_in_modes(relid, ExclusiveLock, local_mode, wait);
+}
+
+int table_locks_move_to_front(List **relids, List **modes, int position)
+{
+	Oid relid = list_nth_oid(*relids, position);
+	LOCKMODE mode = list_nth_int(*modes, position);
+
+	if (has_superclass(relid))
+		return position;
+	*relids = lcons_oid(relid, list_delete_nth_cell(*relids, position));
+	*modes = lcons_int(mode, list_delete_nth_cell(*modes, position));
+	return 0;
 }

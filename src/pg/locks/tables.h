@@ -36,5 +36,10 @@ extern bool table_locks_acquire(Oid relid, LOCKMODE mode, TableLockWait wait);
 extern bool table_locks_exclude_writers(Oid relid, LOCKMODE local_mode, TableLockWait wait);
 /* The strongest mode in which this backend has locked the relation on this node, or NoLock. */
 extern LOCKMODE table_locks_local_mode(Oid relid);
+/*
+ * For a caller that locks several tables: makes this one the first, unless it is a child, which must
+ * follow its parent. Returns its new position.
+ */
+extern int table_locks_move_to_front(List **relids, List **modes, int position);
 
 #endif
