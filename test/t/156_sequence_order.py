@@ -3,6 +3,7 @@
 
 CYCLE works in either scope. 050_sequences.py tests the per-node ranges of scope "database".
 """
+import itertools
 import os
 import re
 import signal
@@ -256,6 +257,28 @@ def last_value_of_a_cached_sequence_covers_all_drawn_values(c):
         end = c.value(1, "SELECT last_value FROM nodedb.sequences WHERE name = 'covered'")
         equal(int(end) >= int(drawn), True)
         check_position(c, "covered", end, True)
+
+
+@test
+def last_value_can_be_the_first_read_of_a_snapshot(c):
+    """Node 2 has not applied the last commit when the statement begins."""
+    c.execute(1, "CREATE SEQUENCE first_read CACHE 20; CREATE TABLE read_later (n int)")
+    c.execute(1, "SELECT nextval('first_read')")
+    end = c.value(1, "SELECT last_value FROM nodedb.sequences WHERE name = 'first_read'")
+    cases = itertools.product(("repeatable read", "serializable"), ("BEGIN", "SELECT"), (
+        "SELECT pg_sequence_last_value('first_read')", "SELECT last_value FROM first_read"))
+    for count, (level, opening, query) in enumerate(cases, 1):
+        with c.connect(2) as s:
+            s.execute(f"SET default_transaction_isolation = '{level}'")
+            s.execute(opening)
+            with paused(c, 2, "applier"):
+                c.execute(1, "INSERT INTO read_later VALUES (1)")
+                s.send(query)
+                poll("a wait", lambda: not s.waiting() or local(
+                    c, 2, "SELECT 1 FROM pg_stat_activity WHERE pid = $1 AND state = 'active'"
+                    " AND wait_event_type = 'Extension'", s.pid))
+            equal(s.result(), [(end,)], query)
+            equal(s.value("SELECT count(*) FROM read_later"), str(count), query)
 
 
 @test

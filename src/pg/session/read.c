@@ -330,7 +330,9 @@ function_reads(Oid function)
 			case F_LO_PUT:
 			case F_LO_UNLINK:
 				return IsolationIsSerializable();
-			/* Their queries (jobs/origins.c) cannot exchange the transaction's snapshot. */
+			/* Their queries (jobs/origins.c, sequence/position.c) cannot exchange the transaction's snapshot. */
+			case F_PG_SEQUENCE_LAST_VALUE:
+			case PG_SEQUENCE_DATA_OID:
 			case F_PG_REPLICATION_ORIGIN_CREATE:
 			case F_PG_REPLICATION_ORIGIN_DROP:
 			case F_PG_REPLICATION_ORIGIN_OID:
