@@ -289,4 +289,16 @@ def a_raft_worker_that_holds_snapshots_survives_pg_terminate_backend(c):
         session.execute("UPDATE counter SET n = n + 1")
 
 
+@test
+def a_lone_read_of_a_sequence_can_use_repeatable_read(c):
+    """Another commit comes between PostgreSQL's snapshot and the query of the sequence's row."""
+    c.execute(1, "CREATE SEQUENCE lone CACHE 20; CREATE TABLE busy (n int)")
+    c.execute(1, "SELECT nextval('lone')")
+    with Load(c, [1], "INSERT INTO busy VALUES (1)") as load, c.connect(2) as s:
+        s.execute("SET default_transaction_isolation = 'repeatable read'")
+        for _ in range(20):
+            load.advance(1)
+            equal(s.value("SELECT is_called FROM lone"), "t")
+
+
 main()

@@ -43,6 +43,7 @@
 #include "transaction_end.h"
 #include "util/process_mode.h"
 #include "util/rethrow.h"
+#include "util/rights.h"
 #include "capture/readset.h"
 #include "capture/writeset_internal.h"
 
@@ -143,6 +144,13 @@ lists_origins(const RangeTblEntry *rte)
 	return rte->relid == ReplicationOriginRelationId && MyBackendType == B_BACKEND && serving_check().ready;
 }
 
+/* A query of its replicated row follows (sequence/position.c), and could not exchange the transaction's snapshot. */
+static bool
+shows_sequence(const RangeTblEntry *rte)
+{
+	return rte->relkind == RELKIND_SEQUENCE && read_is_unsettled() && !rights_are_nodedbs() && serving_check().ready;
+}
+
 /* And the data groups that it reads from, apart from those of the partitions that are not in `scanned`, unless that is NULL. */
 static Reads
 tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
@@ -160,7 +168,7 @@ tables_read(PlannedStmt *plan, const Bitmapset *scanned, ReadGroups *groups)
 			continue;
 		if (reads == READS_NOTHING)
 			reads = READS_LOCALLY;
-		if (is_replicated_matview(rte) || holds_large_objects(rte) || lists_origins(rte))
+		if (is_replicated_matview(rte) || holds_large_objects(rte) || lists_origins(rte) || shows_sequence(rte))
 		{
 			reads = READS_DISTRIBUTED;
 			groups->some = bms_add_member(groups->some, PLACEMENT_DEFAULT);
