@@ -226,6 +226,22 @@ def placements_wait_for_transactions_that_concern_all_groups(c):
 	equal(c.value(1, "SELECT count(*) > 0 FROM guarded"), "t")
 
 
+@test
+def a_change_of_a_reference_table_waits_for_a_placement(c):
+	make(c, "CREATE TABLE units (id int PRIMARY KEY)", "SELECT nodedb.create_reference_table('units')")
+	with Session(c, 1) as placement, Session(c, 3) as change:
+		placement.execute("BEGIN; SET LOCAL nodedb.default_data_group = 2; CREATE TABLE reserving (id int); SET LOCAL nodedb.stop_at = 'reserved'")
+		change.execute("BEGIN; INSERT INTO units VALUES (1)")
+		placement.start("COMMIT")
+		stopped(c, 1, "reserved", placement.pid)
+		try:
+			change.start("COMMIT")
+			poll("the change to wait or end", lambda: not change.busy() or local(c, 3, "SELECT 1 FROM nodedb.locks WHERE pid = $1", change.pid))
+		finally:
+			release(c, 1, "reserved")
+		equal((placement.end(), change.end()), ("ok", "ok"))
+
+
 class Load:
 	"""Transfers over the tables of several groups; the sum stays."""
 

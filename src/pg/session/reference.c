@@ -90,8 +90,13 @@ static void reserve_keys(NdGroupId group, EntryKey *keys, uint32 count)
 	}
 }
 
+static bool is_shared_placement_key(const WriteKey *key)
+{
+	return key->mode == KEY_REL_ACCESS_SHARE && parts_is_placement_key(key->hash);
+}
+
 /* Reserve the keys that the transaction has taken since the last call for this group. */
-static void reserve_in_group(NdGroupId group)
+static void reserve_in_group(NdGroupId group, bool with_placement_key)
 {
 	uint32 taken_count;
 	const WriteKey *taken = writeset_taken(&taken_count);
@@ -103,7 +108,8 @@ static void reserve_in_group(NdGroupId group)
 	keys = palloc_extended((taken_count - reserved.key_count[group] + 1) * sizeof(EntryKey),
 						   MCXT_ALLOC_HUGE);
 	for (uint32 i = reserved.key_count[group]; i < taken_count; i++)
-		if (writeset_key_changes_reference(&taken[i]) && writeset_key_counts(&taken[i]))
+		if ((writeset_key_changes_reference(&taken[i]) && writeset_key_counts(&taken[i])) ||
+			(with_placement_key && is_shared_placement_key(&taken[i])))
 			keys[count++] = (EntryKey){.hash = taken[i].hash, .mode = taken[i].mode};
 	if (count > 0)
 		reserve_keys(group, keys, count);
@@ -122,7 +128,7 @@ void reference_before_query(QueryDesc *query)
 		return;
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= parts_groups(); group++)
 		if (read_groups_have(&groups, group))
-			reserve_in_group(group);
+			reserve_in_group(group, false);
 	relying_serial = writeset_serial();
 	/* In REPEATABLE READ, only the queries that have a crosscheck look for newer rows. */
 	if (!IsolationUsesXactSnapshot() || query->crosscheck_snapshot != InvalidSnapshot)
@@ -137,7 +143,7 @@ void reference_before_commit(void)
 	/* A group that this node does not know yet can have received its first table. */
 	parts_add_placement_key(KEY_REL_ACCESS_SHARE);
 	for (NdGroupId group = PLACEMENT_DEFAULT; group <= parts_groups(); group++)
-		reserve_in_group(group);
+		reserve_in_group(group, group == PLACEMENT_DEFAULT);
 }
 
 bool reference_needs_reservations(void)
