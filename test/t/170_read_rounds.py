@@ -467,6 +467,19 @@ def a_function_takes_a_new_round_after_a_lock(c):
 
 
 @test
+def a_stable_function_keeps_its_snapshot_after_a_wait_for_a_table(c):
+    make(c, """CREATE FUNCTION change() RETURNS int STABLE LANGUAGE plpgsql AS $$
+        DECLARE old int := (SELECT v FROM item WHERE id = 1);
+        BEGIN PERFORM FROM mutex; RETURN (SELECT v FROM item WHERE id = 1) - old; END $$""")
+    with c.connect(LEADER) as holder, c.connect(FOLLOWER) as session:
+        holder.execute("BEGIN; LOCK mutex; UPDATE item SET v = v + 1")
+        session.send("DO 'BEGIN ASSERT change() = 0; END'")
+        wait_until_waiting(c, FOLLOWER, session, "Lock")
+        holder.execute("COMMIT")
+        equal(outcome(session), "ok")
+
+
+@test
 def a_stable_function_keeps_its_snapshot_after_a_lock_wait(c):
     """Each of the two lock waits ends with a change of the row that the function reads."""
     make(c, """
