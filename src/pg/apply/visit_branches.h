@@ -11,8 +11,9 @@
 /* The processes on this node that are branches of the visit's owner. */
 extern int visit_branches_find(LockVisitId visit, PGPROC **branches, int capacity);
 /*
- * For the applier, which has locked or pinned the table for a request: grants the weak locks that any
- * branches wait for, as one server lets a holder pass the queue. Returns true if it has granted one.
+ * For the applier, which has locked or pinned the table for a request: grants the weak locks that
+ * branches wait for, as one server lets a holder pass the queue. A branch keeps waiting while this
+ * node lags behind its coordinator's node. Returns true if a lock was granted.
  */
 extern bool visit_branches_admit_earlier(const LOCKTAG *tag);
 /* Whether this transaction is that of such a branch. */

@@ -18,7 +18,7 @@
 
 #include "catalog/pg_inherits.h"
 
-/* After so many repeated deadlocks on the same tables, the next one has a victim as usual. */
+/* After this many repeated deadlocks on the same tables, the next one aborts a transaction. */
 #define REPEATED_YIELDS_MAX 16
 
 typedef struct Round

@@ -9,8 +9,8 @@
 #include "nodes/pg_list.h"
 
 /*
- * `modes` has one LOCKMODE for each table. With `first_yields`, the wait for the first table makes no
- * victim either. Returns true if a new lock was taken.
+ * `modes` has one LOCKMODE for each table. With `first_yields`, the command also gives way while it
+ * waits for the first table. Returns true if a new lock was taken.
  */
 extern bool yielding_locks_acquire(const List *relids, const List *modes, bool first_yields);
 

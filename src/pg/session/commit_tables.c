@@ -77,8 +77,8 @@ static void reserve_part(const TxnPart *part)
 }
 
 /*
- * Other transactions share this key in the default group, and own it until their outcome. They wait
- * for this reservation in turn, so it must follow the schema change's preparation, which can be long.
+ * Transactions with LOCK TABLE or a change of a reference table hold this key in shared mode while
+ * they commit. The reservation blocks them, so it must follow the preparation, which can be long.
  */
 static void reserve_placement_key(const TxnPart *part)
 {

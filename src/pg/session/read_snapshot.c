@@ -81,7 +81,7 @@ typedef struct Attachments
 {
 	Snapshot	address;
 	Snapshot	contents;		/* owns the arrays of transaction IDs of an overwritten snapshot */
-	Snapshot	stand_in;		/* unregistered: the snapshot is older, and keeps back what both need */
+	Snapshot	stand_in;		/* not registered, because the older snapshot holds back xmin */
 } Attachments;
 
 static Attachments *

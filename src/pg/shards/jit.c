@@ -2,11 +2,11 @@
  * jit.c: raises the thresholds of JIT compilation for a plan that scans shards.
  *
  * PostgreSQL compares them with the plan's cost alone. But each shard has its own copy of the
- * expressions, so compiling takes about as many times longer as the plan has more tables.
+ * expressions, so the compile time grows in proportion to the number of shards.
  *
- * Inlining and optimization then take seconds, and the costs are too high to decide on them: every
- * new shard counts as ten pages, and shards count even if the executor will prune them. So these two
- * steps need a threshold that the user has chosen.
+ * Inlining and optimization then take seconds, and the planner overestimates such plans: every new
+ * shard counts as ten pages, and shards count even if the executor will prune them. So these two
+ * steps run only if the user has set their thresholds.
  */
 #include "as_table.h"
 
@@ -16,7 +16,7 @@
 #include "catalog/pg_class.h"
 #include "jit/jit.h"
 
-/* How many times as many tables the plan has as it would have without sharding. */
+/* The number of tables in the plan, divided by their number without sharding. */
 static double growth_by_shards(const PlannedStmt *plan)
 {
 	int tables = 0;
